@@ -23,7 +23,7 @@ fn overload_costs_only_time() {
 #[test]
 fn consecutive_seeds_cost_only_time() {
     if !skips_long_form() {
-        check(&Vec::from_iter(1..=rounds(0, 100)));
+        check(&(1..=rounds(0, 100)).collect::<Vec<_>>());
     }
 }
 

@@ -9,7 +9,7 @@ use dfnode_node::ops::Principal;
 use dfnode_proxy::{ImagePart, ListImageParts};
 use reqwest::{Method, StatusCode};
 
-use crate::registry::{Kind, Registry, content, digest_of};
+use crate::registry::{Kind, Registry, ToNodes, content, digest_of};
 use crate::world::{Got, Host, World, collect, eventually};
 
 const ANONYMOUS: Option<&str> = Some("Bearer anonymous");
@@ -248,6 +248,44 @@ async fn private_images_need_the_setting() {
         told.pull(third, &registry, "latest", None).await,
         Ok(told_digest)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_public_manifest_opens_no_layer() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), with_tokens(&world).await);
+    registry.configure(|kind| kind.hides_blobs = true);
+    let image = Image::push(&registry, "app", 625);
+    let tag = registry.url(&image.manifest_path("latest"));
+    let manifest = ask(host, Method::GET, tag, ALICE).await.unwrap();
+    noted(host, &digest_of(&manifest.body)).await;
+    image.pull_and_note(host, &registry, ALICE).await;
+    registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+    let got = ask(host, Method::GET, registry.url(&image.layer_path()), None).await;
+    assert_eq!(got.err(), Some(StatusCode::BAD_GATEWAY));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_counts_although_nothing_confirms_it() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), world.registry(Kind::default()).await);
+    let image = Image::push(&registry, "app", 626);
+    image.pull_and_note(host, &registry, None).await;
+    registry.configure(|kind| {
+        (kind.closed, kind.reader) = ("app", ALICE.map(str::to_owned));
+        kind.to_nodes = ToNodes::Failing;
+    });
+    let resolve = || {
+        ask(
+            host,
+            Method::HEAD,
+            registry.url(&image.manifest_path("latest")),
+            None,
+        )
+    };
+    assert_eq!(resolve().await.err(), Some(StatusCode::UNAUTHORIZED));
+    registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+    eventually("the tag is withdrawn", async || resolve().await.is_err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

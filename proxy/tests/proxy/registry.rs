@@ -110,6 +110,8 @@ pub(crate) struct Kind {
     pub(crate) manifest_limit: Option<u64>,
     /// A further private repository.
     pub(crate) closed: &'static str,
+    /// Whether the blobs of every repository are private.
+    pub(crate) hides_blobs: bool,
     /// The status with which all requests fail.
     pub(crate) fails: Option<StatusCode>,
     /// Whether it is a CDN, which rejects `Authorization` and requires a signed URL.
@@ -431,7 +433,9 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     let Some((repository, what, reference)) = split(&path) else {
         return text(StatusCode::NOT_FOUND, "no such place");
     };
-    let is_private = repository.starts_with("private") || repository == kind.closed;
+    let is_private = repository.starts_with("private")
+        || repository == kind.closed
+        || kind.hides_blobs && what == "blobs";
     let lacks = |name| !request.headers().contains_key(name);
     if is_private && kind.reader != authorization && !kind.is_liar
         || kind.needs_header.is_some_and(lacks)

@@ -13,10 +13,11 @@ use hyper::header::{
 };
 use hyper::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use url::{Position, Url, form_urlencoded};
 
 use super::name::ImageName;
-use crate::registry::anonymous::token_of;
+use crate::registry::anonymous::{Token, token_of};
 use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{Client, body};
 
@@ -43,7 +44,7 @@ impl fmt::Debug for RegistryLogin {
 
 impl RegistryLogin {
     /// The `Authorization` of the first request.
-    pub(super) fn first(&self) -> Option<HeaderValue> {
+    fn first(&self) -> Option<HeaderValue> {
         match self {
             Self::Header(value) => value.parse().ok(),
             Self::Anonymous | Self::Password(..) | Self::IdentityToken(_) => None,
@@ -61,19 +62,20 @@ impl RegistryLogin {
         }
     }
 
-    /// Answers the challenge in the `headers` of a registry's 401 with a value for `Authorization`.
-    pub(super) async fn answer(
+    /// Answers the challenge in the `headers` of a registry's 401.
+    async fn answer(
         &self,
         client: &Client,
         image: &ImageName,
         headers: &HeaderMap,
-    ) -> Result<HeaderValue, GetError> {
+    ) -> Result<Token, GetError> {
         let refused = || refusal(StatusCode::UNAUTHORIZED);
         let challenges = headers.get_all(WWW_AUTHENTICATE).iter();
         let mut challenges = challenges.filter_map(|value| value.to_str().ok());
         let Some((realm, challenge)) = challenges.find_map(|text| Some((realm_of(text)?, text)))
         else {
-            return self.basic().ok_or_else(refused);
+            let (value, lifetime) = (self.basic().ok_or_else(refused)?, None);
+            return Ok(Token { value, lifetime });
         };
         if matches!(self, Self::Header(_)) && self.basic().is_none() {
             // An anonymous token would hide that the given one is wrong.
@@ -129,6 +131,44 @@ impl RegistryLogin {
             request = request.header(AUTHORIZATION, basic);
         }
         request.body(body::empty())
+    }
+}
+
+/// What a login has earned at a registry so far.
+pub(super) struct Authorization {
+    /// The value of the header.
+    pub(super) value: Option<HeaderValue>,
+    /// When the token is nearly over, and the challenge that led to it.
+    renewal: Option<(Instant, HeaderMap)>,
+}
+
+impl Authorization {
+    pub(super) fn new(login: &RegistryLogin) -> Self {
+        Self {
+            value: login.first(),
+            renewal: None,
+        }
+    }
+
+    /// Logs in as the `challenge`, which is the head of a 401, demands.
+    pub(super) async fn obtain(
+        login: &RegistryLogin,
+        client: &Client,
+        image: &ImageName,
+        challenge: HeaderMap,
+    ) -> Result<Self, GetError> {
+        let Token { value, lifetime } = login.answer(client, image, &challenge).await?;
+        let due = lifetime.and_then(|it| Instant::now().checked_add(it / 6 * 5));
+        Ok(Self {
+            value: Some(value),
+            renewal: due.map(|due| (due, challenge)),
+        })
+    }
+
+    /// Returns the challenge, once, when a new token is due. A download that begins with an expired one fails.
+    pub(super) fn take_due_challenge(&mut self) -> Option<HeaderMap> {
+        let renewal = self.renewal.take_if(|(due, _)| *due <= Instant::now());
+        renewal.map(|(_, challenge)| challenge)
     }
 }
 

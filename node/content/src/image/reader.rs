@@ -10,19 +10,21 @@ use dfnode_node::get::{Fetch, GetError, SourcePolicy};
 use dfnode_node::hooks::JobNote;
 use dfnode_node::outbound::Allowlist;
 use dfnode_tracker::Digest;
-use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::sync::Mutex;
 use url::Url;
 
-use super::login::{RegistryLogin, failed, refusal};
+use super::login::{Authorization, RegistryLogin, failed, refusal};
 use super::manifest::{Part, by_platform, listed, listed_manifests, own_platform};
 use super::name::ImageName;
 use crate::catalogue::OnlyLooking;
+use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::outage::Unconfirmed;
 use crate::registry::question;
+use crate::registry::witness::AnonymousToken;
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
@@ -38,8 +40,10 @@ pub struct ImageReader {
     registries: Arc<Registries>,
     name: ImageName,
     login: RegistryLogin,
-    authorization: Mutex<Option<HeaderValue>>,
+    authorization: Mutex<Authorization>,
     is_lookup: bool,
+    /// Set once the registry has named a token server whose tokens do not show that content is public.
+    unknown_realm: OnceLock<()>,
     /// Set if the cluster has resolved the tag, because the registry is down.
     unconfirmed: OnceLock<Unconfirmed>,
     /// What the named manifest lists [by platform](by_platform).
@@ -74,9 +78,10 @@ impl ImageReader {
         Ok(Self {
             registries: Registries::new(Arc::new(client)),
             name,
-            authorization: Mutex::new(login.first()),
+            authorization: Mutex::new(Authorization::new(&login)),
             login,
             is_lookup: false,
+            unknown_realm: OnceLock::new(),
             unconfirmed: OnceLock::new(),
             platforms: OnceLock::new(),
         })
@@ -240,6 +245,8 @@ impl ImageReader {
                     (SourcePolicy::Auto, None)
                 }
             };
+            // The check may have outlasted the token.
+            let request = self.get(&target).await?;
             let url = url_of(origin, &request).ok_or_else(|| failed("the path is invalid"))?;
             let mut fetch = Fetch::new(url).with_allowlist(registries.client.allowlist.clone());
             (fetch.headers, fetch.source) = (for_source(request.headers()), source);
@@ -297,13 +304,38 @@ impl ImageReader {
         if target.contains("/manifests/") {
             request = request.header(ACCEPT, MANIFEST_TYPES);
         }
-        if let Some(value) = self.authorization.lock().await.clone() {
+        if let Some(value) = self.authorization().await {
             request = request.header(AUTHORIZATION, value);
+        }
+        if self.login == RegistryLogin::Anonymous && self.unknown_realm.get().is_none() {
+            request = request.extension(AnonymousToken);
         }
         if self.is_lookup {
             request = request.extension(OnlyLooking);
         }
         request.body(()).map_err(failed)
+    }
+
+    /// The value for `Authorization`. If a token cannot be renewed, the registry decides about the old one.
+    async fn authorization(&self) -> Option<HeaderValue> {
+        let mut current = self.authorization.lock().await;
+        if let Some(challenge) = current.take_due_challenge()
+            && let Ok(renewed) = self.answer(challenge).await
+        {
+            *current = renewed;
+        }
+        current.value.clone()
+    }
+
+    async fn answer(&self, challenge: HeaderMap) -> Result<Authorization, GetError> {
+        let client = &self.registries.client;
+        Box::pin(Authorization::obtain(
+            &self.login,
+            client,
+            &self.name,
+            challenge,
+        ))
+        .await
     }
 
     async fn send(&self, request: &Request<()>) -> Result<Response<Body>, GetError> {
@@ -322,13 +354,13 @@ impl ImageReader {
         if head.status != StatusCode::UNAUTHORIZED || std::mem::replace(has_logged_in, true) {
             return Err(refusal(head.status));
         }
+        if token_url(&self.registries.client, head.status, &head.headers).is_none() {
+            let _ = self.unknown_realm.set(());
+        }
         let mut current = self.authorization.lock().await;
         // Another part may have logged in meanwhile.
-        if current.as_ref() == request.headers().get(AUTHORIZATION) {
-            let answering = self
-                .login
-                .answer(&self.registries.client, &self.name, &head.headers);
-            *current = Some(Box::pin(answering).await?);
+        if current.value.as_ref() == request.headers().get(AUTHORIZATION) {
+            *current = self.answer(head.headers).await?;
         }
         Ok(())
     }

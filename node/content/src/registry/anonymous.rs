@@ -1,5 +1,7 @@
 //! Asks a registry as a client without a login does, with an anonymous token if one is needed.
 
+use std::time::Duration;
+
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, ResponseClass, classify};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
@@ -127,18 +129,29 @@ pub(crate) async fn fetch_token(
         ResponseClass::Unavailable => return Err(UpstreamError::Down(host)),
         ResponseClass::Denied | ResponseClass::Missing | ResponseClass::Other => return Ok(None),
     }
-    token_of(&origin, answer).await
+    Ok(token_of(&origin, answer).await?.map(|token| token.value))
 }
 
-/// Reads the value for `Authorization` from a token server's response.
+/// What a token server gives.
+pub(crate) struct Token {
+    /// The value for `Authorization`.
+    pub(crate) value: HeaderValue,
+    /// How long it is valid, if the server says so.
+    pub(crate) lifetime: Option<Duration>,
+}
+
+/// Reads a token server's response.
 pub(crate) async fn token_of(
     origin: &Origin,
     answer: Response<Body>,
-) -> Result<Option<HeaderValue>, UpstreamError> {
+) -> Result<Option<Token>, UpstreamError> {
     #[derive(Deserialize)]
     struct Tokens {
         token: Option<String>,
         access_token: Option<String>,
+        /// Of any type, so that an odd value does not cost the token.
+        #[serde(default)]
+        expires_in: serde_json::Value,
     }
     let bytes = body::within(answer.into_body(), MAX_TOKEN_BYTES);
     let tokens: Option<Tokens> = match timeout(ANSWER_LIMIT, bytes).await {
@@ -146,11 +159,13 @@ pub(crate) async fn token_of(
         Ok(Err(_)) => None,
         Err(_) => return Err(UpstreamError::Silent(origin.authority.to_string())),
     };
-    let token = tokens.and_then(|tokens| {
-        tokens
-            .token
-            .filter(|it| !it.is_empty())
-            .or(tokens.access_token)
-    });
-    Ok(token.and_then(|token| format!("Bearer {token}").try_into().ok()))
+    Ok(tokens.and_then(|tokens| {
+        let token = tokens.token.filter(|it| !it.is_empty());
+        let token = token.or(tokens.access_token)?;
+        let seconds = tokens.expires_in.as_u64().filter(|it| *it > 0);
+        Some(Token {
+            value: format!("Bearer {token}").try_into().ok()?,
+            lifetime: seconds.map(Duration::from_secs),
+        })
+    }))
 }

@@ -155,7 +155,6 @@ pub(crate) struct Sighting {
 /// The manifest with which a pull began.
 #[derive(Clone)]
 struct Root {
-    digest: String,
     tag: Option<String>,
 }
 
@@ -174,8 +173,6 @@ pub struct Images {
     /// Signals that a refusal has joined a queue.
     refused: Notify,
     roots: Recent<Part, Root>,
-    /// The manifests that were given without a login, with the [repository](Place::repository) that gave them.
-    open: Recent<Part, String>,
     /// The repositories that refused a request without a login.
     pub(crate) closed: Recent<(Origin, String)>,
     /// The registries that sent a client to their token server, and have seen no token since.
@@ -190,7 +187,6 @@ impl Images {
             waiting: Mutex::new(BTreeMap::new()),
             refused: Notify::const_new(),
             roots: Recent::new(PULL_TIME),
-            open: Recent::new(RECHECK_AGE),
             closed: Recent::new(RECHECK_AGE),
             challenging: Recent::new(RECHECK_AGE),
             unnoted: Recent::new(UNNOTED_AGE),
@@ -245,7 +241,6 @@ impl Images {
     /// Attributes the manifest at `path`, and what its `bytes` list, to the image that is being pulled.
     pub fn attribute(&self, origin: &Origin, path: ContentPath<'_>, digest: &str, bytes: &[u8]) {
         let root = self.root_of(origin, path).unwrap_or_else(|| Root {
-            digest: digest.to_owned(),
             tag: path.is_tag().then(|| path.reference.to_owned()),
         });
         let manifest = Manifest::parse(bytes).unwrap_or_default();
@@ -256,19 +251,6 @@ impl Images {
         for digest in parts.chain([digest]) {
             self.roots.insert(part(origin, path, digest), root.clone());
         }
-    }
-
-    /// Remembers that the repository of `place` gave a manifest without a login.
-    pub(crate) fn open(&self, origin: &Origin, path: ContentPath<'_>, place: &Place, digest: &str) {
-        let repository = place.repository.clone();
-        self.open.insert(part(origin, path, digest), repository);
-    }
-
-    /// Whether `path` is part of an image that its repository has lately given without a login.
-    pub(crate) fn is_open(&self, origin: &Origin, path: ContentPath<'_>, place: &Place) -> bool {
-        let root = self.root_of(origin, path);
-        let open = root.and_then(|root| self.open.get(&part(origin, path, &root.digest)));
-        open.as_ref() == Some(&place.repository)
     }
 
     /// The name of the image that `path` belongs to, with its tag if one is known.

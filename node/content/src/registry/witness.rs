@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{classify, copy};
+use dfnode_http::{classify, copy, drain};
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::{OutagePulls, ambient};
 use dfnode_source::hubs::is_plain_404;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,6 +29,8 @@ use crate::upstream::{head, redirect};
 
 /// How many questions one registry gets at once.
 const MAX_QUESTIONS: usize = 4;
+/// How long a question is repeated while the registry fails or is busy. Refusals wait behind it.
+const RETRY_TIME: Duration = Duration::from_secs(3);
 /// How many responses are noted together. Each takes a few KiB meanwhile.
 const MAX_BATCH: usize = 256;
 /// A host waits at random before each batch, so that one asks the registry and the others find its notes. The wait grows
@@ -38,6 +40,10 @@ const MAX_SPREAD_MS: u64 = 100_000;
 /// A host that is behind collects responses this much longer for each step of its stretch, because every batch costs
 /// handshakes with the same few keepers.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
+
+/// Marks a request whose token the node itself has got without a login, so that it need not ask again.
+#[derive(Clone, Copy)]
+pub(crate) struct AnonymousToken;
 
 /// Queues a note that the registry answered `request` with `given`, or refused it if that is `None`.
 pub fn saw(
@@ -52,6 +58,19 @@ pub fn saw(
 /// Like [`saw`], for a refusal that no ingress would send for a registry that is down.
 pub(super) fn saw_denial(registries: &Arc<Registries>, origin: &Origin, request: &Request<()>) {
     queue(registries, origin, request, None, true);
+}
+
+/// Queues one more question whether the `content` at `path`, which a login has got, is public.
+pub(super) fn ask_again(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    path: &str,
+    content: Content,
+) {
+    // The login is only noticed, and never sent.
+    if let Ok(request) = Request::get(path).header(AUTHORIZATION, "Bearer").body(()) {
+        saw(registries, origin, &request, Some(content));
+    }
 }
 
 fn queue(
@@ -72,8 +91,10 @@ fn queue(
     {
         return;
     }
+    // A refusal may only mean that the token has expired.
+    let is_anonymous = given.is_some() && request.extensions().get::<AnonymousToken>().is_some();
     let mut request = detached(request);
-    let had_login = remove_login(request.headers_mut());
+    let had_login = remove_login(request.headers_mut()) && !is_anonymous;
     let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
     let agent = HeaderValue::from_static(agent);
     request.headers_mut().insert(USER_AGENT, agent);
@@ -125,7 +146,7 @@ fn detached(request: &Request<()>) -> Request<()> {
 pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<()>> {
     let (folder, _) = request.uri().path().rsplit_once('/')?;
     let query = request.uri().query().map(|query| format!("?{query}"));
-    let mut request = head(request);
+    let mut request = request.clone();
     *request.uri_mut() = format!("{folder}/{digest}{}", query.unwrap_or_default())
         .parse()
         .ok()?;
@@ -168,7 +189,13 @@ async fn note(registries: &Arc<Registries>, origin: &Origin, sightings: Vec<Sigh
     for sighting in sightings {
         let name = sighting.place.name.clone();
         if sighting.given.is_none() {
-            refused.insert(name, sighting);
+            // Only the denial of a client without a login counts by itself.
+            if refused
+                .get(&name)
+                .is_none_or(|it: &Sighting| it.had_login || !it.is_denied)
+            {
+                refused.insert(name, sighting);
+            }
             continue;
         }
         if !sighting.had_login {
@@ -256,10 +283,8 @@ async fn judge(
         Access::Unknown
     } else if was_closed {
         Access::WantsLogin
-    } else if is_given && registries.images.is_open(origin, path, place) {
-        Access::Given
     } else {
-        match ask(registries, origin, request, path, &content).await {
+        match ask(registries, origin, sighting, path, &content).await {
             // The client's answer stays the latest.
             Access::Unknown if sighting.is_denied && !sighting.had_login => Access::Missing,
             access @ (Access::Given | Access::WantsLogin | Access::Missing | Access::Unknown) => {
@@ -269,7 +294,6 @@ async fn judge(
     };
     let is_confirmed = is_given && is_fresh && was_public_here;
     if path.is_manifest && (access == Access::Given || is_confirmed) {
-        registries.images.open(origin, path, place, &content.digest);
         Catalogue::of(&registries.client.node)
             .saw_public(origin, request)
             .await;
@@ -337,18 +361,24 @@ async fn claim(
 async fn ask(
     registries: &Registries,
     origin: &Origin,
-    request: &Request<()>,
+    sighting: &Sighting,
     path: ContentPath<'_>,
     content: &Content,
 ) -> Access {
+    let request = &sighting.request;
+    // One passing failure would leave an image without a layer for the next outage.
+    let deadline = sighting
+        .given
+        .is_some()
+        .then(|| Instant::now() + RETRY_TIME);
     let mut question = question::about(request, path);
     // A registry hides a manifest from a client that does not accept its type.
     if let (true, Ok(media_type)) = (path.is_manifest, content.media_type.parse()) {
         question.headers_mut().append(ACCEPT, media_type);
     }
     let send = |question: Request<()>| async move {
-        let last = redirect::send(&registries.client, origin, copy(&question)).await?;
-        Ok(last.answer)
+        let once = || redirect::send(&registries.client, origin, copy(&question));
+        Ok(question::insist(deadline, once).await?.answer)
     };
     let Ok(answer) = anonymous::send(&registries.client, origin, &question, send).await else {
         return Access::Unknown;
@@ -373,7 +403,10 @@ async fn ask(
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Access::WantsLogin,
         // Any other refusal concerns only this content, and leaves its repository open.
         status if classify(status, answer.headers()).is_refusal() => Access::Missing,
-        _ if question::granted(&answer, path).as_ref() == Some(content) => Access::Given,
+        _ if question::granted(&answer, path).as_ref() == Some(content) => {
+            drain(answer).await;
+            Access::Given
+        }
         _ => Access::Unknown,
     }
 }
