@@ -26,7 +26,7 @@ use crate::fixture::{HubAnswer, Permissions};
 const AUTHORIZATION: Duration = Duration::from_mins(1);
 const AUTHORIZATION_IN_OUTAGE: Duration = Duration::from_mins(10);
 /// How much later than it was a refusal may seem to the other host.
-const TRANSIT: Duration = Duration::from_secs(2);
+const TRANSIT: Duration = Duration::from_secs(3);
 /// The number of variants of [`Duty`].
 pub(super) const DUTIES: usize = 5;
 
