@@ -34,7 +34,7 @@ pub(super) async fn serve(
     let identity = HeaderValue::from_static("identity");
     request.headers_mut().insert(ACCEPT_ENCODING, identity);
     let form = form_of(top.as_ref(), &mut request).await;
-    let asked = head(&request);
+    let (asked, sent) = (head(&request), Instant::now());
     let asking = async {
         page::take(relay::relay(shared, &site.origin, request, Bypass::NoContent).await).await
     };
@@ -70,7 +70,7 @@ pub(super) async fn serve(
             let listed = &shared.hubs.listed;
             listed.insert(repository_key(&top), Instant::now());
             catalogue::saw_listing(shared, &top, &asked, &page.json, page.link.as_deref()).await;
-            witness::saw_page(shared, site, &top, asked, page);
+            witness::saw_page(shared, site, &top, asked, sent, page);
         }
         None => witness::saw_relayed(shared, site, &top, &asked, &answer),
     }

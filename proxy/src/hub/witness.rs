@@ -10,6 +10,7 @@ use dfnode_source::hubs::{Hub, Place, is_hash};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::page::{self, COMMIT, ERROR_CODE, NO_SUCH_FILE};
 use super::path::Listing;
@@ -27,12 +28,13 @@ fn repository_of(shared: &ProxyContext, place: &Place) -> Option<Repository> {
     Some(Repository::of(&shared.notes, place, None)?.within(shared.client.allowlist.clone()))
 }
 
-/// Notes a page of a listing.
+/// Notes a page of a listing, whose request was `sent` at that time.
 pub(super) fn saw_page(
     shared: &Arc<ProxyContext>,
     site: &Site,
     top: &Place,
     mut request: Request<()>,
+    sent: Instant,
     mut page: HubPage,
 ) {
     let (listing, place) = Listing::of(top, request.uri()).unzip();
@@ -40,6 +42,7 @@ pub(super) fn saw_page(
     let Some(repository) = repository_of(shared, &place).filter(Repository::takes_notes) else {
         return;
     };
+    let repository = repository.since(sent);
     if !repository.is_news(target_of(&request), &page.json) {
         // Another client or host may have seen another commit meanwhile.
         if listing == Some(Listing::Description)

@@ -146,6 +146,12 @@ impl Repository {
         Self { allowlist, ..self }
     }
 
+    /// Dates its notes from the time when a relayed request was `asked`.
+    #[must_use]
+    pub fn since(self, asked: Instant) -> Self {
+        Self { asked, ..self }
+    }
+
     fn with_path(&self, path: &str) -> Self {
         let mut other = self.clone();
         path.clone_into(&mut other.place.path);

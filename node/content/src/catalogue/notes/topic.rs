@@ -25,7 +25,7 @@ pub(super) const RENEWAL: Duration = Duration::from_mins(10);
 pub(super) const MAX_TRANSIT: Duration = Duration::from_secs(3);
 
 /// The youngest note of an answer. A member's is as old as it can be, so that it does not overtake a refusal.
-pub(super) fn answer_in(found: &Found) -> Option<Note> {
+pub(crate) fn answer_in(found: &Found) -> Option<Note> {
     let mut note = found.youngest.clone()?;
     note.age = note.age.saturating_add(MAX_TRANSIT);
     let own = found
@@ -58,6 +58,11 @@ pub(crate) struct Closure(Option<Duration>);
 impl Closure {
     pub(super) const fn of(refusal: &Note) -> Self {
         Self(Some(refusal.age))
+    }
+
+    /// How long it takes until the refusal has this `age`.
+    pub(super) fn time_until(self, age: Duration) -> Duration {
+        age.saturating_sub(self.0.unwrap_or(age))
     }
 
     /// Whether `note` was written after the refusal.

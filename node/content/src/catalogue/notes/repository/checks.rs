@@ -19,14 +19,14 @@ use super::positions::Positions;
 use super::survey::Survey;
 use super::{Repository, text};
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
-use crate::catalogue::notes::topic::key_of;
+use crate::catalogue::notes::topic::{MAX_TRANSIT, key_of};
 
 /// The text by which a host claims a long check, after a random pause.
 const BEGUN: &str = "begun";
 const MAX_JITTER_MS: u64 = 500;
 const MAX_ATTEMPTS: usize = 3;
-/// Only ages order a check and the refusal of a single file, and those of notes that have travelled are this inexact.
-const AGE_ERROR: Duration = Duration::from_secs(1);
+/// Only ages order a check and the refusal of a single file. A check counts on all hosts if the refusal is this old.
+const MIN_REFUSAL_AGE: Duration = MAX_TRANSIT.saturating_add(Duration::from_secs(1));
 const MAX_CHECK_BYTES: usize = 2 * 1024 * 1024;
 /// The pause after a check, for each full round of its questions. Hugging Face allows an address ten requests a second.
 const PAUSE_PER_ROUND: Duration = Duration::from_secs(4);
@@ -213,9 +213,8 @@ impl Repository {
             (_, Some(at)) => {
                 let of_file = self.for_file(closures).await;
                 let is_withheld = !self.is_public_at(noted, at, of_file, Reach::Here).await;
-                if is_withheld && of_file.id().is_none() && !of_file.files.is_not_within(AGE_ERROR)
-                {
-                    sleep(AGE_ERROR).await;
+                if is_withheld && of_file.id().is_none() {
+                    sleep(of_file.files.time_until(MIN_REFUSAL_AGE)).await;
                 }
                 is_withheld
             }

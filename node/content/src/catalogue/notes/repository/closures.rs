@@ -97,7 +97,7 @@ impl Closures {
     pub(super) fn precede(&self, note: &Note, time: AnswerTime) -> bool {
         let mut age = note.age.saturating_add(Duration::from_millis(time.lag_ms));
         // Answers that knew only earlier refusals may have overtaken this one in transit.
-        if self.id().is_some() && (time.after.is_none() || covers(self.id(), time.after)) {
+        if self.id().is_none() || time.after.is_none() || covers(self.id(), time.after) {
             age = age.saturating_add(MAX_TRANSIT);
         }
         covers(time.after, self.id()) || self.files.is_not_within(age)
