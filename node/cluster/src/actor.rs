@@ -257,4 +257,9 @@ impl Actor {
             Front::Api(addr) => format!("{} through {host}", addr.ip().to_canonical()),
         }
     }
+
+    /// Whether a stored [`via`](Self::via) is that of a local user.
+    pub(crate) fn is_via_socket(via: &str) -> bool {
+        via.starts_with("user ")
+    }
 }

@@ -267,13 +267,22 @@ async fn a_public_manifest_opens_no_layer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denial_counts_although_nothing_confirms_it() {
+    deny_without_confirming(ToNodes::Failing).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_waits_for_no_silent_registry() {
+    deny_without_confirming(ToNodes::Silent).await;
+}
+
+async fn deny_without_confirming(to_nodes: ToNodes) {
     let world = World::start(1).await;
     let (host, registry) = (world.host(0), world.registry(Kind::default()).await);
     let image = Image::push(&registry, "app", 626);
     image.pull_and_note(host, &registry, None).await;
     registry.configure(|kind| {
         (kind.closed, kind.reader) = ("app", ALICE.map(str::to_owned));
-        kind.to_nodes = ToNodes::Failing;
+        kind.to_nodes = to_nodes;
     });
     let resolve = || {
         ask(

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::{Body, copy};
@@ -14,6 +15,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 use url::Url;
 
 use super::login::{Authorization, RegistryLogin, failed, refusal};
@@ -33,6 +35,8 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, applicati
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 /// The limit on the manifests of one image, over all platforms.
 const MAX_MANIFESTS: usize = 128;
+/// How long a part waits for a token that the registry has not demanded yet.
+const RENEWAL_TIMEOUT: Duration = Duration::from_mins(1);
 const UNREADABLE: &str = "the manifest is too long, or broke off";
 
 /// Reads one image on behalf of one user.
@@ -318,13 +322,14 @@ impl ImageReader {
 
     /// The value for `Authorization`. If a token cannot be renewed, the registry decides about the old one.
     async fn authorization(&self) -> Option<HeaderValue> {
-        let mut current = self.authorization.lock().await;
-        if let Some(challenge) = current.take_due_challenge()
-            && let Ok(renewed) = self.answer(challenge).await
+        let due = self.authorization.lock().await.take_due_challenge();
+        // Other parts go on with the old token meanwhile.
+        if let Some(challenge) = due
+            && let Ok(Ok(renewed)) = timeout(RENEWAL_TIMEOUT, self.answer(challenge)).await
         {
-            *current = renewed;
+            *self.authorization.lock().await = renewed;
         }
-        current.value.clone()
+        self.authorization.lock().await.value.clone()
     }
 
     async fn answer(&self, challenge: HeaderMap) -> Result<Authorization, GetError> {

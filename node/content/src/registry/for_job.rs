@@ -1,17 +1,13 @@
 //! Picks the notes that a job carries for an image: those that its reads have caused, as far as members may read them.
 
-use std::sync::Arc;
-
-use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_http::origin::Origin;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::warn;
-use url::Url;
 
-use super::images::{Content, INDEX, REGISTRY_NOTE, Record, for_all_note, note_name};
-use super::{Registries, witness};
+use super::Registries;
+use super::images::{INDEX, REGISTRY_NOTE, Record, for_all_note, note_name};
 use crate::catalogue::notes::claims::HAS_CLAIM;
 use crate::upstream::ANSWER_LIMIT;
 
@@ -34,35 +30,10 @@ pub(crate) async fn is_private(
     Some(!note.travels || Record::of(&note)?.content.is_none())
 }
 
-/// Waits for the notes of the reads so far. Returns those `parts` of a public manifest that an outage would lack.
-async fn not_public(
-    registries: &Registries,
-    topic: &Url,
-    parts: &[String],
-) -> Vec<(String, Content)> {
-    let client = &registries.client;
-    client.tasks.close();
-    let _ = timeout(ANSWER_LIMIT, client.tasks.wait()).await;
-    let names: Vec<_> = parts
-        .iter()
-        .map(|it| note_name(it, INDEX).unwrap_or_default())
-        .collect();
-    let found = client.node.find_notes(topic, &names, Reach::Here).await;
-    let manifest = found.first().and_then(|it| Record::of(it.own.as_ref()?));
-    if manifest.is_none_or(|it| it.public_in.is_none()) {
-        return Vec::new();
-    }
-    let lacking = parts.iter().zip(found).filter_map(|(path, found)| {
-        let note = found.own.filter(|it| !it.travels)?;
-        Some((path.clone(), Record::of(&note)?.content?))
-    });
-    lacking.collect()
-}
-
 /// `image` is the path of the image, and `parts` are those of its digests, the named one first. `registries` must have
 /// served only this image.
 pub(crate) async fn notes(
-    registries: &Arc<Registries>,
+    registries: &Registries,
     origin: &Origin,
     image: &str,
     parts: &[String],
@@ -70,20 +41,8 @@ pub(crate) async fn notes(
     let (client, Some(topic)) = (&registries.client, origin.url("/")) else {
         return Vec::new();
     };
-    let mut lacking = not_public(registries, &topic, parts).await;
-    for pause in RETRY_PAUSES {
-        if lacking.is_empty() {
-            break;
-        }
-        sleep(pause).await;
-        for (path, content) in lacking {
-            witness::ask_again(registries, origin, &path, content);
-        }
-        lacking = not_public(registries, &topic, parts).await;
-    }
-    if let Some((path, _)) = lacking.first() {
-        warn!(registry = %origin.authority, path, "a job's image will not work during an outage, because its registry has not given this part without a login; if it is public, start the job again");
-    }
+    client.tasks.close();
+    let _ = timeout(ANSWER_LIMIT, client.tasks.wait()).await;
     let paths = [image].into_iter().chain(parts.iter().map(String::as_str));
     let mut names: Vec<_> = paths.filter_map(|path| note_name(path, INDEX)).collect();
     let for_all: Vec<_> = names.iter().map(|name| for_all_note(name)).collect();
@@ -93,6 +52,20 @@ pub(crate) async fn notes(
         .into_iter()
         .map(|it| it.own.filter(|note| note.travels))
         .collect();
+    let is_served = |note: &Option<Note>| {
+        note.as_ref()
+            .and_then(|it| Record::of(it)?.content)
+            .is_some()
+    };
+    let lacking = notes
+        .iter()
+        .skip(1)
+        .take(parts.len())
+        .position(|it| !is_served(it));
+    // The command itself warns of a private manifest.
+    if let Some(at @ 1..) = lacking {
+        warn!(registry = %origin.authority, path = parts[at], "a job's image will not work during an outage, because its registry has not given this part without a login; if it is public, start the job again");
+    }
     if let [Some(tag), Some(manifest), ..] = &mut notes[..]
         && let Some(name) = fix_tag(tag, manifest, image).filter(|name| *name != names[0])
     {

@@ -56,6 +56,9 @@ pub(crate) struct Record {
     pub(crate) content: Option<Content>,
     /// The [repository](Place::repository) that gave it without a login.
     pub(crate) public_in: Option<String>,
+    /// Whether that answer was for this content. Releases up to 0.5.0 let a manifest's answer stand for its parts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_checked: bool,
 }
 
 impl Record {
@@ -69,6 +72,7 @@ impl Record {
 }
 
 /// Where a request's note is found.
+#[derive(Clone)]
 pub(crate) struct Place {
     /// It covers all that makes an [authority](ContentPath::content). A digest has one note for all repositories,
     /// because an engine asks only once for a layer that images have in common.
@@ -138,6 +142,7 @@ pub(crate) fn for_all_note(name: &str) -> String {
 }
 
 /// A registry's response to a client.
+#[derive(Clone)]
 pub(crate) struct Sighting {
     pub(crate) place: Place,
     /// The client's request, without its login.
@@ -150,6 +155,15 @@ pub(crate) struct Sighting {
     /// Whether the refusal was a denial, and not a mere 404.
     pub(crate) is_denied: bool,
     pub(crate) at: Instant,
+    /// How often the node's own question about it has been repeated.
+    pub(crate) retries: usize,
+}
+
+impl Sighting {
+    /// Only such a refusal shows by itself that content is not public.
+    pub(crate) const fn is_anonymous_denial(&self) -> bool {
+        self.is_denied && !self.had_login
+    }
 }
 
 /// The manifest with which a pull began.
@@ -210,17 +224,17 @@ impl Images {
         waiting.len() < MAX_WAITING && waiting.insert(origin.clone(), vec![sighting]).is_none()
     }
 
-    fn has_refusal(&self, origin: &Origin) -> bool {
+    fn has_refusal(&self, origin: &Origin, is_meant: fn(&Sighting) -> bool) -> bool {
         let waiting = self.waiting.lock();
         let queue = waiting.get(origin);
-        queue.is_some_and(|queue| queue.iter().any(|it| it.given.is_none()))
+        queue.is_some_and(|queue| queue.iter().any(|it| it.given.is_none() && is_meant(it)))
     }
 
-    /// Waits until a refusal is among a registry's sightings.
-    pub(crate) async fn wait_for_refusal(&self, origin: &Origin) {
+    /// Waits until a refusal that `is_meant` is among a registry's sightings.
+    pub(crate) async fn wait_for_refusal(&self, origin: &Origin, is_meant: fn(&Sighting) -> bool) {
         loop {
             let refused = self.refused.notified();
-            if self.has_refusal(origin) {
+            if self.has_refusal(origin, is_meant) {
                 return;
             }
             refused.await;
@@ -297,7 +311,9 @@ impl ImagePart {
     #[doc(hidden)]
     pub fn all_of(notes: Vec<Note>) -> Vec<Self> {
         let parts = notes.into_iter().filter_map(|note| {
-            let Record { content, public_in } = Record::of(&note)?;
+            let Record {
+                content, public_in, ..
+            } = Record::of(&note)?;
             let Content { digest, length, .. } = content.filter(|_| !note.label.is_empty())?;
             Some(Self {
                 is_image_public: public_in
@@ -329,6 +345,7 @@ mod tests {
                 media_type: "m".to_owned(),
             }),
             public_in: Some("r".to_owned()),
+            is_checked: false,
         };
         let text = r#"{"content":{"digest":"d","length":1,"media_type":"m"},"public_in":"r"}"#;
         assert_eq!(record.to_note().text, text);
@@ -348,6 +365,7 @@ mod tests {
                     request,
                     had_login: false,
                     is_for_all: false,
+                    retries: 0,
                     given: None,
                     is_denied: false,
                     at: Instant::now(),

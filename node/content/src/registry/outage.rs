@@ -25,7 +25,7 @@ use super::patience::wait_for;
 use super::question::{Answered, DIGEST, is_replaced};
 use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
-use crate::catalogue::notes::topic::Topic;
+use crate::catalogue::notes::topic::{Topic, answer_in};
 use crate::image::ImageName;
 use crate::upstream::{Client, Event, UpstreamError, body, is_unavailable, set};
 
@@ -290,7 +290,7 @@ async fn noted(
     let place = Place::of(request, path)?;
     let found = topic.find(&place.name, reach).await;
     let content = allowed(&found, mode, path.is_tag())?;
-    let youngest = found.youngest?;
+    let youngest = answer_in(&found)?;
     let public_in = Record::of(&youngest)?.public_in;
     // A member wrote these.
     let is_sound = if path.is_tag() {

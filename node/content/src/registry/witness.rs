@@ -7,30 +7,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{classify, copy, drain};
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::{OutagePulls, ambient};
-use dfnode_source::hubs::is_plain_404;
+use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue, USER_AGENT};
-use hyper::{Method, Request, StatusCode};
+use hyper::Request;
+use hyper::header::{ACCEPT, HeaderValue, USER_AGENT};
+use tokio::select;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::info;
 
 use super::images::{
     Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
 };
+use super::publicity::{Access, ask};
 use super::tag::Tag;
-use super::{ContentPath, Registries, anonymous, question};
+use super::{ContentPath, Registries};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::HAS_CLAIM;
 use crate::image::ImageName;
 use crate::upstream::credential::remove_login;
-use crate::upstream::{head, redirect};
+use crate::upstream::head;
 
 /// How many questions one registry gets at once.
 const MAX_QUESTIONS: usize = 4;
-/// How long a question is repeated while the registry fails or is busy. Refusals wait behind it.
-const RETRY_TIME: Duration = Duration::from_secs(3);
+/// The pauses before an unanswered question is repeated. Otherwise an image would lack a layer in the next outage.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// How long a denial without a login waits for questions. Its content counts as public meanwhile.
+const DENIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many responses are noted together. Each takes a few KiB meanwhile.
 const MAX_BATCH: usize = 256;
 /// A host waits at random before each batch, so that one asks the registry and the others find its notes. The wait grows
@@ -40,6 +44,9 @@ const MAX_SPREAD_MS: u64 = 100_000;
 /// A host that is behind collects responses this much longer for each step of its stretch, because every batch costs
 /// handshakes with the same few keepers.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
+
+/// Ends the questions of a batch, once a denial has waited for [`DENIAL_TIMEOUT`].
+type Deadline<'a> = Shared<BoxFuture<'a, ()>>;
 
 /// Marks a request whose token the node itself has got without a login, so that it need not ask again.
 #[derive(Clone, Copy)]
@@ -58,19 +65,6 @@ pub fn saw(
 /// Like [`saw`], for a refusal that no ingress would send for a registry that is down.
 pub(super) fn saw_denial(registries: &Arc<Registries>, origin: &Origin, request: &Request<()>) {
     queue(registries, origin, request, None, true);
-}
-
-/// Queues one more question whether the `content` at `path`, which a login has got, is public.
-pub(super) fn ask_again(
-    registries: &Arc<Registries>,
-    origin: &Origin,
-    path: &str,
-    content: Content,
-) {
-    // The login is only noticed, and never sent.
-    if let Ok(request) = Request::get(path).header(AUTHORIZATION, "Bearer").body(()) {
-        saw(registries, origin, &request, Some(content));
-    }
 }
 
 fn queue(
@@ -106,7 +100,26 @@ fn queue(
         given,
         is_denied,
         at: Instant::now(),
+        retries: 0,
     };
+    add(registries, origin, sighting);
+}
+
+/// Queues a sighting again whose question has got no answer.
+fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: Sighting) {
+    let Some(&pause) = RETRY_PAUSES.get(sighting.retries) else {
+        info!(registry = %origin.authority, path = sighting.request.uri().path(), "the registry has not said whether this is public, which matters during an outage");
+        return;
+    };
+    let (own, origin) = (Arc::clone(registries), origin.clone());
+    registries.client.spawn(Box::pin(async move {
+        sleep(pause).await;
+        (sighting.at, sighting.retries) = (Instant::now(), sighting.retries + 1);
+        add(&own, &origin, sighting);
+    }));
+}
+
+fn add(registries: &Arc<Registries>, origin: &Origin, sighting: Sighting) {
     if registries.images.add(origin, sighting) {
         registries
             .client
@@ -157,17 +170,29 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
     let next_batch = || async {
         // A refusal ends the pause, because the content counts as public until it is noted.
-        let refusal = registries.images.wait_for_refusal(&origin);
+        let refusal = registries.images.wait_for_refusal(&origin, |_| true);
         let _ = timeout(pause(peers, ambient::seed()), refusal).await;
         registries.images.take(&origin)
     };
     while let Some(sightings) = next_batch().await {
+        let has_denial = sightings.iter().any(Sighting::is_anonymous_denial);
+        let deadline = async {
+            if !has_denial {
+                let images = &registries.images;
+                images
+                    .wait_for_refusal(&origin, Sighting::is_anonymous_denial)
+                    .await;
+            }
+            sleep(DENIAL_TIMEOUT).await;
+        };
+        let deadline = deadline.boxed().shared();
         let mut rest = sightings.into_iter();
         while !rest.as_slice().is_empty() {
             note(
                 &registries,
                 &origin,
                 rest.by_ref().take(MAX_BATCH).collect(),
+                &deadline,
             )
             .await;
         }
@@ -183,16 +208,20 @@ fn pause(peers: u64, random: u64) -> Duration {
     Duration::from_millis(random % (spread + 1))
 }
 
-async fn note(registries: &Arc<Registries>, origin: &Origin, sightings: Vec<Sighting>) {
+async fn note(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    sightings: Vec<Sighting>,
+    deadline: &Deadline<'_>,
+) {
     // A refusal of one client must not hide what another got, so it is judged after that.
     let (mut given, mut refused) = (BTreeMap::new(), BTreeMap::new());
     for sighting in sightings {
         let name = sighting.place.name.clone();
         if sighting.given.is_none() {
-            // Only the denial of a client without a login counts by itself.
-            if refused
+            if !refused
                 .get(&name)
-                .is_none_or(|it: &Sighting| it.had_login || !it.is_denied)
+                .is_some_and(Sighting::is_anonymous_denial)
             {
                 refused.insert(name, sighting);
             }
@@ -201,11 +230,13 @@ async fn note(registries: &Arc<Registries>, origin: &Origin, sightings: Vec<Sigh
         if !sighting.had_login {
             refused.remove(&name);
         }
-        given.insert(name, sighting);
+        if sighting.retries == 0 || !given.contains_key(&name) {
+            given.insert(name, sighting);
+        }
     }
     for latest in [given, refused] {
         if !latest.is_empty() {
-            note_each(registries, origin, latest).await;
+            note_each(registries, origin, latest, deadline).await;
         }
     }
 }
@@ -214,6 +245,7 @@ async fn note_each(
     registries: &Arc<Registries>,
     origin: &Origin,
     latest: BTreeMap<String, Sighting>,
+    deadline: &Deadline<'_>,
 ) {
     let Some(topic) = origin.url("/") else { return };
     let names: Vec<_> = latest.keys().cloned().collect();
@@ -222,32 +254,47 @@ async fn note_each(
         .node
         .find_notes(&topic, &names, Reach::Keepers)
         .await;
-    let mut judging = Vec::new();
+    let (found_at, mut judging) = (Instant::now(), Vec::new());
     for (sighting, found) in latest.values().zip(found) {
-        judging.push(judge(registries, origin, sighting, found).boxed());
+        judging.push(judge(registries, origin, sighting, found, deadline).boxed());
     }
     let judged = stream::iter(judging).buffered(MAX_QUESTIONS);
-    let mut notes = judged.concat().boxed().await;
+    let judged: Vec<_> = judged.collect().boxed().await;
+    // A public note dates from its response, so that a refusal that has come since still wins. Notes with an age are
+    // not sent by themselves.
+    let (mut notes, mut unsent) = (Vec::new(), Vec::new());
+    for (sighting, judged) in latest.values().zip(judged) {
+        for (name, mut note) in judged {
+            if !note.age.is_zero() {
+                note.age = note.age.saturating_add(found_at.elapsed());
+            } else if Record::of(&note).is_some_and(|it| it.public_in.is_some()) {
+                note.age = sighting.at.elapsed();
+                unsent.push(name.clone());
+            }
+            notes.push((name, note));
+        }
+    }
     let offers = notes.iter().map(|(_, note)| note).filter(|note| {
         note.travels && Record::of(note).is_some_and(|record| record.content.is_some())
     });
     if let Some(age) = offers.map(|note| note.age).min() {
         let content = Some(Content::default());
         let public_in = Some(String::new());
-        let mut note = Record { content, public_in }.to_note();
+        let mut note = Record {
+            content,
+            public_in,
+            is_checked: false,
+        }
+        .to_note();
         (note.age, note.travels) = (age, true);
         notes.push((REGISTRY_NOTE.to_owned(), note));
     }
-    registries.client.node.write_notes(&topic, notes).await;
-}
-
-/// What a repository does with a request for some content that has no login.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
-    Given,
-    WantsLogin,
-    Missing,
-    Unknown,
+    let node = &registries.client.node;
+    node.write_notes(&topic, notes).await;
+    if !unsent.is_empty() {
+        unsent.push(REGISTRY_NOTE.to_owned());
+        node.hooks().send_notes(&topic, &unsent).await;
+    }
 }
 
 /// Returns this host's new notes, with their names.
@@ -256,6 +303,7 @@ async fn judge(
     origin: &Origin,
     sighting: &Sighting,
     found: Found,
+    deadline: &Deadline<'_>,
 ) -> Vec<(String, Note)> {
     let (request, place) = (&sighting.request, &sighting.place);
     let (mode, is_given) = (
@@ -272,7 +320,7 @@ async fn judge(
     };
     let was_public = known.public_in.is_some() && known.content.as_ref() == Some(&content);
     let old = found.youngest.filter(|_| was_public);
-    let is_fresh = old.as_ref().is_some_and(|note| note.age < RECHECK_AGE);
+    let is_fresh = known.is_checked && old.as_ref().is_some_and(|note| note.age < RECHECK_AGE);
     let repository = (origin.clone(), place.repository.clone());
     let was_closed = registries.images.closed.has(&repository);
     let access = if is_given && is_fresh {
@@ -284,13 +332,12 @@ async fn judge(
     } else if was_closed {
         Access::WantsLogin
     } else {
-        match ask(registries, origin, sighting, path, &content).await {
-            // The client's answer stays the latest.
-            Access::Unknown if sighting.is_denied && !sighting.had_login => Access::Missing,
-            access @ (Access::Given | Access::WantsLogin | Access::Missing | Access::Unknown) => {
-                access
-            }
-        }
+        let answer = select! {
+            biased;
+            () = deadline.clone() => None,
+            access = ask(&registries.client, origin, request, path, &content) => Some(access),
+        };
+        settle(registries, origin, sighting, answer)
     };
     let is_confirmed = is_given && is_fresh && was_public_here;
     if path.is_manifest && (access == Access::Given || is_confirmed) {
@@ -317,7 +364,12 @@ async fn judge(
     let old = old.filter(|_| access != Access::Given && !withdraws);
     if is_for_all && sighting.had_login && old.is_some() {
         let (content, public_in) = (Some(content.clone()), None);
-        let mut note = Record { content, public_in }.to_note();
+        let mut note = Record {
+            content,
+            public_in,
+            is_checked: false,
+        }
+        .to_note();
         note.travels = true;
         notes.push((for_all_note(&place.name), note));
     }
@@ -327,17 +379,38 @@ async fn judge(
         let record = Record {
             content: Some(content).filter(|_| is_told || !withdraws),
             public_in: is_public.then(|| place.repository.clone()),
+            is_checked: is_public,
         };
         let mut note = record.to_note();
         note.travels = mode != OutagePulls::Off && (is_told || withdraws);
         note
     });
-    if is_given || withdraws {
+    // A later pull may have moved the tag of a repeated question.
+    if is_given && (sighting.retries == 0 || access == Access::Given) || withdraws {
         note.label = registries.images.name_of(origin, path);
         notes.extend(Box::pin(claim(registries, origin, sighting, &mut note)).await);
         notes.push((place.name.clone(), note));
     }
     notes
+}
+
+/// What counts after a question, whose `answer` is `None` if the [`Deadline`] has ended it.
+fn settle(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    sighting: &Sighting,
+    answer: Option<Access>,
+) -> Access {
+    match answer {
+        // The client's answer stays the latest.
+        None if sighting.is_anonymous_denial() => Access::WantsLogin,
+        Some(Access::Unknown) if sighting.is_anonymous_denial() => Access::Missing,
+        None | Some(Access::Unknown) => {
+            retry(registries, origin, sighting.clone());
+            Access::Unknown
+        }
+        Some(access) => access,
+    }
 }
 
 /// Numbers the digest in the `plain` note of a tag, if members may read that note.
@@ -355,60 +428,6 @@ async fn claim(
     let tag = Tag::of(&registries.client.node, image, sighting.place.name.clone())?;
     plain.text = format!("{}{HAS_CLAIM}", plain.text.trim_end());
     tag.saw(&content.digest, sighting.at).await
-}
-
-/// Asks the registry for `content` without a login.
-async fn ask(
-    registries: &Registries,
-    origin: &Origin,
-    sighting: &Sighting,
-    path: ContentPath<'_>,
-    content: &Content,
-) -> Access {
-    let request = &sighting.request;
-    // One passing failure would leave an image without a layer for the next outage.
-    let deadline = sighting
-        .given
-        .is_some()
-        .then(|| Instant::now() + RETRY_TIME);
-    let mut question = question::about(request, path);
-    // A registry hides a manifest from a client that does not accept its type.
-    if let (true, Ok(media_type)) = (path.is_manifest, content.media_type.parse()) {
-        question.headers_mut().append(ACCEPT, media_type);
-    }
-    let send = |question: Request<()>| async move {
-        let once = || redirect::send(&registries.client, origin, copy(&question));
-        Ok(question::insist(deadline, once).await?.answer)
-    };
-    let Ok(answer) = anonymous::send(&registries.client, origin, &question, send).await else {
-        return Access::Unknown;
-    };
-    let is_unnamed = !answer.headers().contains_key(question::DIGEST);
-    if path.is_manifest && answer.status() == StatusCode::OK && is_unnamed {
-        *question.method_mut() = Method::GET;
-        let answer = Box::pin(anonymous::send(&registries.client, origin, &question, send)).await;
-        if let Ok(answer) = answer
-            && let Some((given, _)) = Box::pin(question::manifest_in(answer)).await
-            && given.digest == content.digest
-        {
-            return Access::Given;
-        }
-        return Access::Unknown;
-    }
-    let is_plain = is_plain_404(answer.status(), answer.headers());
-    if is_plain && question::is_replaced(&registries.client, origin, request).await {
-        return Access::Unknown;
-    }
-    match answer.status() {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Access::WantsLogin,
-        // Any other refusal concerns only this content, and leaves its repository open.
-        status if classify(status, answer.headers()).is_refusal() => Access::Missing,
-        _ if question::granted(&answer, path).as_ref() == Some(content) => {
-            drain(answer).await;
-            Access::Given
-        }
-        _ => Access::Unknown,
-    }
 }
 
 #[cfg(test)]
