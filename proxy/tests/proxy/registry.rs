@@ -110,6 +110,8 @@ pub(crate) struct Kind {
     pub(crate) manifest_limit: Option<u64>,
     /// A further private repository.
     pub(crate) closed: &'static str,
+    /// Whether its token server denies every client.
+    pub(crate) refuses_tokens: bool,
     /// Whether the blobs of every repository are private.
     pub(crate) hides_blobs: bool,
     /// The status with which all requests fail.
@@ -408,6 +410,9 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     }
     if path == "/token" && kind.has_no_tokens {
         return text(StatusCode::SERVICE_UNAVAILABLE, "it fails");
+    }
+    if path == "/token" && kind.refuses_tokens {
+        return text(StatusCode::FORBIDDEN, "no token");
     }
     if path == "/token" {
         counts.tokens.fetch_add(1, Ordering::SeqCst);

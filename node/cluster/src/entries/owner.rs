@@ -17,6 +17,15 @@ pub(crate) fn of(entry: &Draft) -> Option<&str> {
     Some(entry.via.strip_prefix(START)?.split_once(END)?.0)
 }
 
+/// An entry's `via` without its owner.
+pub(crate) fn plain_via(entry: &Draft) -> &str {
+    let marked = entry
+        .via
+        .strip_prefix(START)
+        .and_then(|it| it.rsplit_once(END));
+    marked.map_or(&entry.via, |(_, via)| via)
+}
+
 /// What to tell a person who ends this entry by hand.
 pub(crate) fn reminder(entry: &Draft) -> Option<String> {
     let owner = of(entry)?;

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dfnode_base::ambient::seed;
 use dfnode_content::Target;
 use dfnode_content::catalogue::Resolved;
 use dfnode_content::catalogue::notes::Repository;
-use dfnode_content::registry::publicity::UncheckedPart;
+use dfnode_content::registry::publicity::NotedPart;
 use dfnode_content::upstream::Client;
 use dfnode_node::outbound::Allowlist;
 use tokio::time::{sleep, timeout};
@@ -17,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::Jobs;
 use crate::actor::Actor;
 use crate::entries::job::Job;
+use crate::entries::owner;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 const MIN_PAUSE: Duration = Duration::from_secs(2);
@@ -57,11 +59,10 @@ async fn check_images(jobs: &Jobs, job: &Job) -> Option<()> {
     let mut names = job.spec.names.iter();
     names.find(|it| matches!(it.parse(), Ok(Target::Image(_))))?;
     let urls: Vec<_> = job.files.iter().flat_map(|it| it.url.parse()).collect();
-    let mut parts = Vec::new();
-    for url in urls {
-        parts.extend(UncheckedPart::find(&jobs.cx.node, &url).await);
-    }
-    parts.first()?;
+    let mut parts = NotedPart::unchecked(&jobs.cx.node, &urls).await;
+    // A part that always fails must not keep the others from their turn.
+    let first = seed().checked_rem(parts.len() as u64)?;
+    parts.rotate_left(first.try_into().ok()?);
     let client = client_for(jobs, job)?;
     for part in parts {
         part.check(&client).await?;
@@ -72,7 +73,7 @@ async fn check_images(jobs: &Jobs, job: &Job) -> Option<()> {
 /// A client that reaches no more than the job's author could.
 fn client_for(jobs: &Jobs, job: &Job) -> Option<Client> {
     let config = jobs.cx.config.borrow();
-    let is_remote = !Actor::is_via_socket(&job.entries.first()?.body.via);
+    let is_remote = !Actor::is_via_socket(owner::plain_via(&job.entries.first()?.body));
     let allowlist = is_remote.then(|| Arc::new(Allowlist::for_api(config.upstreams.clone())));
     Client::new(
         config.registries.clone(),

@@ -26,7 +26,7 @@ use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::outage::Unconfirmed;
 use crate::registry::question;
-use crate::registry::witness::AnonymousToken;
+use crate::registry::witness::{self, AnonymousToken};
 use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
@@ -365,7 +365,11 @@ impl ImageReader {
         let mut current = self.authorization.lock().await;
         // Another part may have logged in meanwhile.
         if current.value.as_ref() == request.headers().get(AUTHORIZATION) {
-            *current = self.answer(head.headers).await?;
+            let answered = self.answer(head.headers).await;
+            if matches!(answered, Err(GetError::SourceRefused { .. })) {
+                witness::saw(&self.registries, &self.name.origin, request, None);
+            }
+            *current = answered?;
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ pub(crate) struct Record {
     pub(crate) content: Option<Content>,
     /// The [repository](Place::repository) that gave it without a login.
     pub(crate) public_in: Option<String>,
-    /// Whether that answer was for this content. Releases up to 0.5.0 let a manifest's answer stand for its parts.
+    /// Whether the registry has said if this is public. Releases up to 0.5.0 let a manifest's answer stand for its parts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_checked: bool,
 }

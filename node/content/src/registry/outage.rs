@@ -27,7 +27,7 @@ use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
 use crate::catalogue::notes::topic::{Topic, answer_in};
 use crate::image::ImageName;
-use crate::upstream::{Client, Event, UpstreamError, body, is_unavailable, set};
+use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
 /// How long members may delay the challenge of a registry that is up.
 const CHALLENGE_DELAY: Duration = Duration::from_secs(1);
@@ -112,7 +112,9 @@ pub async fn ask(
             let recalling = recall(registries, origin, request, Reach::Keepers);
             let wait = wait.after(came.elapsed());
             match timeout(CHALLENGE_DELAY, recalling).await {
-                Ok(Some(content)) if has_no_tokens(client, request, &url, wait).await => {
+                Ok(Some(content))
+                    if has_no_tokens(registries, origin, request, &url, wait).await =>
+                {
                     Some(content)
                 }
                 _ => None,
@@ -151,9 +153,16 @@ pub async fn ask(
     }
 }
 
-/// Whether the token server at `url` is down.
+/// Whether the token server at `url` is down. If it refuses anonymous clients, that is noted as the `registry`'s refusal.
 #[dfnode_base::compiled_once]
-async fn has_no_tokens(client: &Client, request: &Request<()>, url: &Url, wait: Wait) -> bool {
+async fn has_no_tokens(
+    registries: &Arc<Registries>,
+    registry: &Origin,
+    request: &Request<()>,
+    url: &Url,
+    wait: Wait,
+) -> bool {
+    let client = &registries.client;
     let Some(origin) = Origin::of_url(url) else {
         return false;
     };
@@ -162,6 +171,10 @@ async fn has_no_tokens(client: &Client, request: &Request<()>, url: &Url, wait: 
         fetched = anonymous::fetch_token(client, url) => match fetched {
             // A token server that is too busy for anonymous clients may still serve those with a login.
             Err(UpstreamError::Busy(_)) => ContentPath::of(request.uri().path()).is_some(),
+            Ok(None) => {
+                witness::saw(registries, registry, request, None);
+                false
+            }
             fetched => fetched.is_err_and(|error| error.is_outage()),
         },
         lapse = client.connections.lapse(&origin, url.path(), wait) => lapse == Lapse::Down,

@@ -1,15 +1,17 @@
 //! Asks a registry whether it gives some content without a login.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dfnode_http::origin::Origin;
 use dfnode_http::{classify, copy, drain};
 use dfnode_node::Handle;
-use dfnode_node::notes::Reach;
+use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::is_plain_404;
 use hyper::header::{ACCEPT, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use tokio::time::Instant;
+use tracing::warn;
 use url::Url;
 
 use super::images::{Content, Place, Record};
@@ -30,9 +32,11 @@ pub(super) async fn ask(
     client: &Client,
     origin: &Origin,
     request: &Request<()>,
-    path: ContentPath<'_>,
     content: &Content,
 ) -> Access {
+    let Some(path) = ContentPath::of(request.uri().path()) else {
+        return Access::Unknown;
+    };
     let was_redirected = &AtomicBool::new(false);
     let mut question = question::about(request, path);
     // A registry hides a manifest from a client that does not accept its type.
@@ -77,65 +81,81 @@ pub(super) async fn ask(
     }
 }
 
-/// A part of an image that an older release has noted as public, perhaps without asking for it.
-pub struct UncheckedPart {
+/// A manifest or blob with its note.
+pub struct NotedPart {
     origin: Origin,
     request: Request<()>,
-    name: String,
+    place: Place,
+    is_manifest: bool,
     record: Record,
-    label: String,
+    note: Note,
 }
 
-impl UncheckedPart {
-    /// Returns `None` unless `url` names such a part.
+impl NotedPart {
+    /// The parts of public images among `urls` for which the registry has not answered, or an older release has not asked.
     #[dfnode_base::compiled_once]
-    pub async fn find(node: &Handle, url: &Url) -> Option<Self> {
+    pub async fn unchecked(node: &Handle, urls: &[Url]) -> Vec<Self> {
+        let mut parts = Vec::new();
+        for url in urls {
+            parts.extend(Self::find(node, url).await);
+        }
+        let repository = |it: &Self| (it.origin.clone(), it.place.repository.clone());
+        let manifests = parts.iter().filter(|it| it.is_manifest && it.is_public());
+        let public: BTreeSet<_> = manifests.map(repository).collect();
+        parts.retain(|it| {
+            !it.record.is_checked && (it.is_public() || public.contains(&repository(it)))
+        });
+        parts
+    }
+
+    async fn find(node: &Handle, url: &Url) -> Option<Self> {
         let (origin, path) = (Origin::of_url(url)?, ContentPath::of(url.path())?);
         let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
-        let request = Request::get(url.path())
-            .header(USER_AGENT, agent)
-            .body(())
-            .ok()?;
-        let Place { name, repository } = Place::of(&request, path)?;
-        let names = std::slice::from_ref(&name);
-        let note = node
-            .find_notes(&origin.url("/")?, names, Reach::Here)
-            .await
-            .pop()?
-            .youngest?;
-        let record = Record::of(&note).filter(|_| note.travels)?;
-        (!record.is_checked && record.public_in == Some(repository)).then_some(Self {
+        let request = Request::get(url.path()).header(USER_AGENT, agent);
+        let request = request.body(()).ok()?;
+        let (place, topic) = (Place::of(&request, path)?, origin.url("/")?);
+        let names = std::slice::from_ref(&place.name);
+        let mut found = node.find_notes(&topic, names, Reach::Here).await;
+        let note = found.pop()?.youngest?;
+        Some(Self {
             origin,
             request,
-            name,
-            record,
-            label: note.label,
+            place,
+            is_manifest: path.is_manifest,
+            record: Record::of(&note).filter(|it| it.content.is_some())?,
+            note,
         })
     }
 
-    /// Asks for it, and confirms or withdraws its note. Returns `None` if the registry gives no clear answer.
+    fn is_public(&self) -> bool {
+        self.note.travels && self.record.public_in.as_ref() == Some(&self.place.repository)
+    }
+
+    /// Asks for it without a login, and notes the answer. Returns `None` if the registry gives no clear one.
     #[dfnode_base::compiled_once]
     pub async fn check(self, client: &Client) -> Option<()> {
-        let (path, asked) = (ContentPath::of(self.request.uri().path())?, Instant::now());
-        let content = self.record.content.as_ref()?;
-        let (record, at) = match ask(client, &self.origin, &self.request, path, content).await {
-            Access::Given => (
-                Record {
-                    is_checked: true,
-                    ..self.record
-                },
-                asked,
-            ),
-            Access::WantsLogin | Access::Missing => (Record::default(), Instant::now()),
+        let (mut record, mut note, mut at) = (self.record, self.note, Instant::now());
+        match ask(
+            client,
+            &self.origin,
+            &self.request,
+            record.content.as_ref()?,
+        )
+        .await
+        {
+            Access::Given => (record.public_in, note.travels) = (Some(self.place.repository), true),
+            Access::WantsLogin | Access::Missing if record.public_in.is_some() => {
+                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "a pinned image will not work during an outage, because its registry does not give this part without a login");
+                (record, at) = (Record::default(), Instant::now());
+            }
+            Access::WantsLogin | Access::Missing => {}
             Access::Unknown => return None,
-        };
-        let (topic, mut note) = (self.origin.url("/")?, record.to_note());
-        (note.age, note.label, note.travels) = (at.elapsed(), self.label, true);
-        client
-            .node
-            .write_notes(&topic, vec![(self.name.clone(), note)])
-            .await;
-        client.node.hooks().send_notes(&topic, &[self.name]).await;
+        }
+        record.is_checked = true;
+        (note.text, note.age) = (record.to_note().text, at.elapsed());
+        let (node, topic, name) = (&client.node, self.origin.url("/")?, self.place.name);
+        node.write_notes(&topic, vec![(name.clone(), note)]).await;
+        node.hooks().send_notes(&topic, &[name]).await;
         Some(())
     }
 }

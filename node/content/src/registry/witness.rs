@@ -2,7 +2,7 @@
 //!
 //! A token does not show whether it is anonymous, so the node asks the registry itself. No client waits for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use super::tag::Tag;
 use super::{ContentPath, Registries};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::HAS_CLAIM;
+use crate::catalogue::notes::topic::{Closure, answer_in};
 use crate::image::ImageName;
 use crate::upstream::credential::remove_login;
 use crate::upstream::head;
@@ -248,22 +249,32 @@ async fn note_each(
     deadline: &Deadline<'_>,
 ) {
     let Some(topic) = origin.url("/") else { return };
-    let names: Vec<_> = latest.keys().cloned().collect();
-    let found = registries
-        .client
-        .node
-        .find_notes(&topic, &names, Reach::Keepers)
-        .await;
+    // Tags and manifests come first, because their denial spares the questions for the blobs.
+    let latest: Vec<_> = latest.into_values().rev().collect();
+    let closed = |it: &Sighting| closed_note(&it.place.repository);
+    let repositories: BTreeSet<_> = latest.iter().map(closed).collect();
+    let mut names: Vec<_> = latest.iter().map(|it| it.place.name.clone()).collect();
+    names.extend(repositories.iter().cloned());
+    let node = &registries.client.node;
+    let mut found = node.find_notes(&topic, &names, Reach::Keepers).await;
+    let closures: BTreeMap<_, _> = repositories
+        .into_iter()
+        .zip(found.split_off(latest.len()))
+        .collect();
     let (found_at, mut judging) = (Instant::now(), Vec::new());
-    for (sighting, found) in latest.values().zip(found) {
-        judging.push(judge(registries, origin, sighting, found, deadline).boxed());
+    for (sighting, found) in latest.iter().zip(found) {
+        let closure = closures
+            .get(&closed(sighting))
+            .and_then(|it| it.youngest.as_ref());
+        let closure = closure.map(Closure::of).unwrap_or_default();
+        judging.push(judge(registries, origin, sighting, found, closure, deadline).boxed());
     }
     let judged = stream::iter(judging).buffered(MAX_QUESTIONS);
     let judged: Vec<_> = judged.collect().boxed().await;
     // A public note dates from its response, so that a refusal that has come since still wins. Notes with an age are
     // not sent by themselves.
     let (mut notes, mut unsent) = (Vec::new(), Vec::new());
-    for (sighting, judged) in latest.values().zip(judged) {
+    for (sighting, judged) in latest.iter().zip(judged) {
         for (name, mut note) in judged {
             if !note.age.is_zero() {
                 note.age = note.age.saturating_add(found_at.elapsed());
@@ -289,7 +300,6 @@ async fn note_each(
         (note.age, note.travels) = (age, true);
         notes.push((REGISTRY_NOTE.to_owned(), note));
     }
-    let node = &registries.client.node;
     node.write_notes(&topic, notes).await;
     if !unsent.is_empty() {
         unsent.push(REGISTRY_NOTE.to_owned());
@@ -303,6 +313,7 @@ async fn judge(
     origin: &Origin,
     sighting: &Sighting,
     found: Found,
+    closure: Closure,
     deadline: &Deadline<'_>,
 ) -> Vec<(String, Note)> {
     let (request, place) = (&sighting.request, &sighting.place);
@@ -319,8 +330,9 @@ async fn judge(
         return Vec::new();
     };
     let was_public = known.public_in.is_some() && known.content.as_ref() == Some(&content);
+    let is_recent = answer_in(&found).is_some_and(|it| it.age < RECHECK_AGE && closure.spares(&it));
+    let is_fresh = was_public && was_public_here && known.is_checked && is_recent;
     let old = found.youngest.filter(|_| was_public);
-    let is_fresh = known.is_checked && old.as_ref().is_some_and(|note| note.age < RECHECK_AGE);
     let repository = (origin.clone(), place.repository.clone());
     let was_closed = registries.images.closed.has(&repository);
     let access = if is_given && is_fresh {
@@ -332,14 +344,15 @@ async fn judge(
     } else if was_closed {
         Access::WantsLogin
     } else {
-        let answer = select! {
-            biased;
-            () = deadline.clone() => None,
-            access = ask(&registries.client, origin, request, path, &content) => Some(access),
-        };
-        settle(registries, origin, sighting, answer)
+        match settle(registries, origin, sighting, &content, deadline).await {
+            // A blob that never was public does not show that its repository has changed.
+            Access::WantsLogin if !path.is_manifest && !was_public_here => Access::Missing,
+            access @ (Access::Given | Access::WantsLogin | Access::Missing | Access::Unknown) => {
+                access
+            }
+        }
     };
-    let is_confirmed = is_given && is_fresh && was_public_here;
+    let is_confirmed = is_given && is_fresh;
     if path.is_manifest && (access == Access::Given || is_confirmed) {
         Catalogue::of(&registries.client.node)
             .saw_public(origin, request)
@@ -379,7 +392,7 @@ async fn judge(
         let record = Record {
             content: Some(content).filter(|_| is_told || !withdraws),
             public_in: is_public.then(|| place.repository.clone()),
-            is_checked: is_public,
+            is_checked: access != Access::Unknown,
         };
         let mut note = record.to_note();
         note.travels = mode != OutagePulls::Off && (is_told || withdraws);
@@ -394,23 +407,27 @@ async fn judge(
     notes
 }
 
-/// What counts after a question, whose `answer` is `None` if the [`Deadline`] has ended it.
-fn settle(
+/// Asks for `content` without a login, and decides what counts if no answer comes before the `deadline`.
+async fn settle(
     registries: &Arc<Registries>,
     origin: &Origin,
     sighting: &Sighting,
-    answer: Option<Access>,
+    content: &Content,
+    deadline: &Deadline<'_>,
 ) -> Access {
-    match answer {
+    let access = select! {
+        biased;
+        () = deadline.clone() => Access::Unknown,
+        access = ask(&registries.client, origin, &sighting.request, content) => access,
+    };
+    if access == Access::Unknown {
         // The client's answer stays the latest.
-        None if sighting.is_anonymous_denial() => Access::WantsLogin,
-        Some(Access::Unknown) if sighting.is_anonymous_denial() => Access::Missing,
-        None | Some(Access::Unknown) => {
-            retry(registries, origin, sighting.clone());
-            Access::Unknown
+        if sighting.is_anonymous_denial() {
+            return Access::WantsLogin;
         }
-        Some(access) => access,
+        retry(registries, origin, sighting.clone());
     }
+    access
 }
 
 /// Numbers the digest in the `plain` note of a tag, if members may read that note.

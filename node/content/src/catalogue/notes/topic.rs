@@ -56,7 +56,7 @@ pub(crate) struct Topic {
 pub(crate) struct Closure(Option<Duration>);
 
 impl Closure {
-    pub(super) const fn of(refusal: &Note) -> Self {
+    pub(crate) const fn of(refusal: &Note) -> Self {
         Self(Some(refusal.age))
     }
 
