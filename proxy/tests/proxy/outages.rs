@@ -285,7 +285,7 @@ async fn the_layers_that_an_older_release_noted_are_checked() {
             })
             .await;
         let image = Image::push(&registry, "app", seed);
-        image.pull_and_note(host, &registry, None).await;
+        image.pull_and_note(host, &registry, ALICE).await;
         let (digest, url) = (digest_of(&image.layer), registry.url(&image.layer_path()));
         let unchecked = async || {
             NotedPart::unchecked(host.node(), &[url.parse().unwrap()])
@@ -305,7 +305,9 @@ async fn the_layers_that_an_older_release_noted_are_checked() {
         registry.configure(|kind| {
             (kind.hides_blobs, kind.reader) = (is_private, ALICE.map(str::to_owned));
         });
-        unchecked().await.unwrap().check(&client).await.unwrap();
+        assert!(unchecked().await.is_some());
+        let mut pulled = NotedPart::of_older_pulls(host.node()).await;
+        pulled.pop().unwrap().check(&client).await.unwrap();
         assert!(unchecked().await.is_none());
 
         registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));

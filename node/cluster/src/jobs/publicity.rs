@@ -1,8 +1,9 @@
-//! Has hubs and registries say which files of this host's pins are public, if the notes do not tell.
+//! Has hubs and registries say which files of this host's pins and images are public, if the notes do not tell.
 //!
-//! That concerns the pins of releases up to 0.5.0, and those whose notes a refusal has ended. Other hosts ask only when
+//! That concerns what releases up to 0.5.0 noted, and pins whose notes a refusal has ended. Other hosts ask only when
 //! a local caller reads from the repository, because no entry of the record may make a host request a URL.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ use crate::entries::job::Job;
 use crate::entries::owner;
 
 const INTERVAL: Duration = Duration::from_secs(30);
+/// The longest pause for the registry of an older pull, which may be gone for good.
+const MAX_PAUSE: Duration = Duration::from_hours(1);
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(jobs: Arc<Jobs>) {
@@ -35,7 +38,8 @@ pub(super) async fn run(jobs: Arc<Jobs>) {
     // A silent registry must not hold up the hubs.
     tokio::join!(
         for_own_pins(&jobs, of_hubs),
-        for_own_pins(&jobs, of_registries)
+        for_own_pins(&jobs, of_registries),
+        check_older_pulls(&jobs)
     );
 }
 
@@ -54,26 +58,48 @@ async fn for_own_pins<F: Future<Output = ()>>(jobs: &Jobs, work: impl Fn(Arc<Job
     }
 }
 
-/// Stops at the first part for which a registry gives no answer.
+/// Ends when nothing is left to check.
+async fn check_older_pulls(jobs: &Jobs) {
+    // The pins come first.
+    let mut pause = INTERVAL;
+    loop {
+        sleep(pause).await;
+        let parts = NotedPart::of_older_pulls(&jobs.cx.node).await;
+        if parts.is_empty() {
+            return;
+        }
+        check_parts(jobs, parts, false).await;
+        pause = MAX_PAUSE.min(pause * 2);
+    }
+}
+
 async fn check_images(jobs: &Jobs, job: &Job) -> Option<()> {
     let mut names = job.spec.names.iter();
     names.find(|it| matches!(it.parse(), Ok(Target::Image(_))))?;
     let urls: Vec<_> = job.files.iter().flat_map(|it| it.url.parse()).collect();
-    let mut parts = NotedPart::unchecked(&jobs.cx.node, &urls).await;
+    let parts = NotedPart::unchecked(&jobs.cx.node, &urls).await;
+    let is_remote = !Actor::is_via_socket(owner::plain_via(&job.entries.first()?.body));
+    check_parts(jobs, parts, is_remote).await
+}
+
+/// Leaves a registry at the first part for which it gives no answer.
+async fn check_parts(jobs: &Jobs, mut parts: Vec<NotedPart>, is_remote: bool) -> Option<()> {
     // A part that always fails must not keep the others from their turn.
     let first = seed().checked_rem(parts.len() as u64)?;
     parts.rotate_left(first.try_into().ok()?);
-    let client = client_for(jobs, job)?;
+    let (client, mut failing) = (client_for(jobs, is_remote)?, BTreeSet::new());
     for part in parts {
-        part.check(&client).await?;
+        let origin = part.origin().clone();
+        if !failing.contains(&origin) && part.check(&client).await.is_none() {
+            failing.insert(origin);
+        }
     }
     Some(())
 }
 
-/// A client that reaches no more than the job's author could.
-fn client_for(jobs: &Jobs, job: &Job) -> Option<Client> {
+/// A client that reaches no more than a caller of the API could, if it `is_remote`.
+fn client_for(jobs: &Jobs, is_remote: bool) -> Option<Client> {
     let config = jobs.cx.config.borrow();
-    let is_remote = !Actor::is_via_socket(owner::plain_via(&job.entries.first()?.body));
     let allowlist = is_remote.then(|| Arc::new(Allowlist::for_api(config.upstreams.clone())));
     Client::new(
         config.registries.clone(),

@@ -108,6 +108,23 @@ impl NotedPart {
         parts
     }
 
+    /// The [unchecked](Self::unchecked) parts that this host has read with an older release.
+    #[dfnode_base::compiled_once]
+    pub async fn of_older_pulls(node: &Handle) -> Vec<Self> {
+        let urls: BTreeSet<_> = node
+            .own_notes()
+            .iter()
+            .filter_map(unchecked_urls)
+            .flatten()
+            .collect();
+        Self::unchecked(node, &urls.into_iter().collect::<Vec<_>>()).await
+    }
+
+    /// Its registry.
+    pub const fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
     async fn find(node: &Handle, url: &Url) -> Option<Self> {
         let (origin, path) = (Origin::of_url(url)?, ContentPath::of(url.path())?);
         let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
@@ -145,7 +162,7 @@ impl NotedPart {
         {
             Access::Given => (record.public_in, note.travels) = (Some(self.place.repository), true),
             Access::WantsLogin | Access::Missing if record.public_in.is_some() => {
-                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "a pinned image will not work during an outage, because its registry does not give this part without a login");
+                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "an image will not work during an outage, because its registry does not give this part without a login");
                 (record, at) = (Record::default(), Instant::now());
             }
             Access::WantsLogin | Access::Missing => {}
@@ -158,4 +175,25 @@ impl NotedPart {
         node.hooks().send_notes(&topic, &[name]).await;
         Some(())
     }
+}
+
+/// The URLs that an unchecked public note may be of. Its label names no scheme.
+fn unchecked_urls(note: &Note) -> Option<[Url; 2]> {
+    let record = Record::of(note).filter(|it| it.public_in.is_some() && !it.is_checked)?;
+    let Content {
+        digest, media_type, ..
+    } = record.content?;
+    let (host, image) = note.label.split_once('/')?;
+    let repository = image.split(':').next()?;
+    let kind = if media_type.is_empty() {
+        "blobs"
+    } else {
+        "manifests"
+    };
+    let url = |scheme| {
+        format!("{scheme}://{host}/v2/{repository}/{kind}/{digest}")
+            .parse()
+            .ok()
+    };
+    Some([url("https")?, url("http")?])
 }
