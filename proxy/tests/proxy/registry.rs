@@ -374,6 +374,19 @@ async fn hesitate(kind: &Kind, path: &str) {
     }
 }
 
+async fn token(kind: &Kind, counts: &Counts, authorization: Option<String>) -> Response<Body> {
+    if kind.has_no_tokens {
+        return text(StatusCode::SERVICE_UNAVAILABLE, "it fails");
+    }
+    if kind.refuses_tokens {
+        return text(StatusCode::FORBIDDEN, "no token");
+    }
+    counts.tokens.fetch_add(1, Ordering::SeqCst);
+    sleep(Duration::from_millis(200)).await;
+    let token = authorization.unwrap_or_else(|| "anonymous".to_owned());
+    text(StatusCode::OK, &format!("{{\"token\":\"{token}\"}}"))
+}
+
 async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Response<Body> {
     let mut kind = shared.kind.lock().unwrap().clone();
     let counts = &shared.counts;
@@ -408,17 +421,8 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     if let Some(status) = kind.fails {
         return text(status, "no registry");
     }
-    if path == "/token" && kind.has_no_tokens {
-        return text(StatusCode::SERVICE_UNAVAILABLE, "it fails");
-    }
-    if path == "/token" && kind.refuses_tokens {
-        return text(StatusCode::FORBIDDEN, "no token");
-    }
     if path == "/token" {
-        counts.tokens.fetch_add(1, Ordering::SeqCst);
-        sleep(Duration::from_millis(200)).await;
-        let token = authorization.unwrap_or_else(|| "anonymous".to_owned());
-        return text(StatusCode::OK, &format!("{{\"token\":\"{token}\"}}"));
+        return token(&kind, counts, authorization).await;
     }
     if kind.is_mute {
         return text(StatusCode::NOT_FOUND, "no registry");

@@ -133,14 +133,14 @@ impl NotedPart {
         let (place, topic) = (Place::of(&request, path)?, origin.url("/")?);
         let names = std::slice::from_ref(&place.name);
         let mut found = node.find_notes(&topic, names, Reach::Here).await;
-        let note = found.pop()?.youngest?;
+        let youngest = found.pop()?.youngest?;
         Some(Self {
             origin,
             request,
             place,
             is_manifest: path.is_manifest,
-            record: Record::of(&note).filter(|it| it.content.is_some())?,
-            note,
+            record: Record::of(&youngest).filter(|it| it.content.is_some())?,
+            note: youngest,
         })
     }
 
@@ -170,9 +170,12 @@ impl NotedPart {
         }
         record.is_checked = true;
         (note.text, note.age) = (record.to_note().text, at.elapsed());
-        let (node, topic, name) = (&client.node, self.origin.url("/")?, self.place.name);
-        node.write_notes(&topic, vec![(name.clone(), note)]).await;
-        node.hooks().send_notes(&topic, &[name]).await;
+        let (topic, name) = (self.origin.url("/")?, self.place.name);
+        client
+            .node
+            .write_notes(&topic, vec![(name.clone(), note)])
+            .await;
+        client.node.hooks().send_notes(&topic, &[name]).await;
         Some(())
     }
 }

@@ -291,14 +291,14 @@ async fn note_each(
     if let Some(age) = offers.map(|note| note.age).min() {
         let content = Some(Content::default());
         let public_in = Some(String::new());
-        let mut note = Record {
+        let mut marker = Record {
             content,
             public_in,
             is_checked: false,
         }
         .to_note();
-        (note.age, note.travels) = (age, true);
-        notes.push((REGISTRY_NOTE.to_owned(), note));
+        (marker.age, marker.travels) = (age, true);
+        notes.push((REGISTRY_NOTE.to_owned(), marker));
     }
     node.write_notes(&topic, notes).await;
     if !unsent.is_empty() {
