@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use dfnode_node::get::{ContentName, GetError, GetRequest, TaskView};
 use dfnode_tests::servers::counting::{Origin, Resource, noise};
-use dfnode_tracker::Digest;
+use dfnode_tracker::{Digest, TaskId};
 use futures::future::join_all;
 use ring::digest::{SHA256, digest};
 use tempfile::TempDir;
@@ -50,7 +50,7 @@ impl Scene {
             scene.cluster.add_beside(root.path()).await;
             scene.holders.push((root, path));
         }
-        // Only a holder that has joined tells the coordinator at once, and so before any pull.
+        // Only a holder that has joined tells the coordinator at once.
         scene.cluster.meet().await;
         for (_, path) in &scene.holders {
             fs::write(path, &scene.layer).unwrap();
@@ -62,8 +62,19 @@ impl Scene {
                 scene.task(holder).await.is_some()
             })
             .await;
+            scene.await_deliveries(holder).await;
         }
         scene
+    }
+
+    /// Waits for a round trip from `node` to every member, because its earlier messages may still wait for handshakes.
+    async fn await_deliveries(&self, node: usize) {
+        let (node, topic) = (self.cluster.node(node), self.registry.url("/"));
+        let nowhere = [vec![(TaskId::of_digest(&Digest::Sha256([0; 32])), None)]];
+        eventually("every member has answered", async || {
+            node.hooks().find_files(&topic, &nowhere, true).await == [Some(false)]
+        })
+        .await;
     }
 
     async fn task(&self, node: usize) -> Option<TaskView> {
