@@ -57,7 +57,7 @@ const fn is_pin(job: &Job) -> bool {
 }
 
 /// Whether every user may see a job. One that has failed may have lacked the login for a private name.
-fn is_public(job: &Job) -> bool {
+pub(super) fn is_public(job: &Job) -> bool {
     is_pin(job) && job.spec.is_public && job.feed.error.is_none() && is_answered(job)
 }
 

@@ -15,8 +15,10 @@ use dfnode_content::registry::publicity::NotedPart;
 use dfnode_content::upstream::Client;
 use dfnode_node::outbound::Allowlist;
 use tokio::time::{sleep, timeout};
+use url::Url;
 
 use super::Jobs;
+use super::manage::is_public;
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::entries::owner;
@@ -64,7 +66,7 @@ async fn check_older_pulls(jobs: &Jobs) {
     let mut pause = INTERVAL;
     loop {
         sleep(pause).await;
-        let parts = NotedPart::of_older_pulls(&jobs.cx.node).await;
+        let parts = in_doubt(jobs, NotedPart::of_older_pulls(&jobs.cx.node).await);
         if parts.is_empty() {
             return;
         }
@@ -74,12 +76,32 @@ async fn check_older_pulls(jobs: &Jobs) {
 }
 
 async fn check_images(jobs: &Jobs, job: &Job) -> Option<()> {
-    let mut names = job.spec.names.iter();
-    names.find(|it| matches!(it.parse(), Ok(Target::Image(_))))?;
-    let urls: Vec<_> = job.files.iter().flat_map(|it| it.url.parse()).collect();
-    let parts = NotedPart::unchecked(&jobs.cx.node, &urls).await;
+    let parts = NotedPart::unchecked(&jobs.cx.node, &image_urls(job)).await;
+    let parts = in_doubt(jobs, parts);
     let is_remote = !Actor::is_via_socket(owner::plain_via(&job.entries.first()?.body));
     check_parts(jobs, parts, is_remote).await
+}
+
+/// The URLs of a job's files, if it names an image.
+fn image_urls(job: &Job) -> Vec<Url> {
+    let mut names = job.spec.names.iter();
+    if !names.any(|it| matches!(it.parse(), Ok(Target::Image(_)))) {
+        return Vec::new();
+    }
+    let urls = job.files.iter().filter_map(|it| it.url.split('#').next());
+    urls.flat_map(Url::parse).collect()
+}
+
+/// Leaves out the public parts that a pin has read without any credential. Their notes are no guesses, and the pin must
+/// go on working although the registry may have deleted them since.
+fn in_doubt(jobs: &Jobs, mut parts: Vec<NotedPart>) -> Vec<NotedPart> {
+    if !parts.is_empty() {
+        let all = jobs.all();
+        let pins = all.values().filter(|it| it.is_active() && is_public(it));
+        let given: BTreeSet<_> = pins.flat_map(|it| image_urls(it)).collect();
+        parts.retain(|it| !it.public_url().is_some_and(|url| given.contains(&url)));
+    }
+    parts
 }
 
 /// Leaves a registry at the first part for which it gives no answer.

@@ -120,14 +120,24 @@ fn repository_hash(prefix: &str, query: &str, repository: &str) -> String {
 fn is_in(image: &str, hash: &str) -> bool {
     let (host, rest) = image.split_once('/').unwrap_or_default();
     let repository = rest.split(':').next().unwrap_or_default();
-    let queries = [
+    usual_queries(host)
+        .iter()
+        .any(|query| repository_hash("", query, repository) == hash)
+}
+
+/// The queries with which engines ask the registry `host`, unless it is their mirror of one other than Docker Hub.
+pub(super) fn usual_queries(host: &str) -> [String; 3] {
+    [
         String::new(),
         format!("ns={host}"),
         format!("ns={DOCKER_HUB}"),
-    ];
-    queries
-        .iter()
-        .any(|query| repository_hash("", query, repository) == hash)
+    ]
+}
+
+/// A registry as the name of an image has it.
+pub(super) fn host_of(origin: &Origin) -> String {
+    let host = origin.authority.to_string();
+    host.strip_suffix(":443").unwrap_or(&host).to_owned()
 }
 
 /// The name of the note that says that a [repository](Place::repository) wants a login.
@@ -269,8 +279,7 @@ impl Images {
 
     /// The name of the image that `path` belongs to, with its tag if one is known.
     pub(crate) fn name_of(&self, origin: &Origin, path: ContentPath<'_>) -> String {
-        let host = origin.authority.to_string();
-        let host = host.strip_suffix(":443").unwrap_or(&host);
+        let host = host_of(origin);
         let tag = match self.root_of(origin, path) {
             Some(root) => root.tag,
             None => path.is_tag().then(|| path.reference.to_owned()),

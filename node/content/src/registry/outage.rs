@@ -22,6 +22,7 @@ use url::Url;
 use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
 pub use super::patience::HasAlternative;
 use super::patience::wait_for;
+use super::publicity::is_checkable;
 use super::question::{Answered, DIGEST, is_replaced};
 use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
@@ -304,7 +305,17 @@ async fn noted(
     let found = topic.find(&place.name, reach).await;
     let content = allowed(&found, mode, path.is_tag())?;
     let youngest = answer_in(&found)?;
-    let public_in = Record::of(&youngest)?.public_in;
+    let Record {
+        public_in,
+        is_checked,
+        ..
+    } = Record::of(&youngest)?;
+    // An older release's guess counts only if the registry will be asked about it.
+    let is_guess = public_in.is_some() && !is_checked && !path.is_tag();
+    let gets_checked = || !found.of_pins.is_empty() || is_checkable(origin, request, path);
+    if is_guess && mode != OutagePulls::All && !gets_checked() {
+        return None;
+    }
     // A member wrote these.
     let is_sound = if path.is_tag() {
         accepts(request.headers(), &content.media_type)

@@ -12,10 +12,11 @@ use hyper::header::{ACCEPT, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use tokio::time::Instant;
 use tracing::warn;
-use url::Url;
+use url::{Position, Url};
 
-use super::images::{Content, Place, Record};
+use super::images::{Content, Place, Record, host_of, usual_queries};
 use super::{ContentPath, anonymous, question};
+use crate::upstream::credential::route_of;
 use crate::upstream::{Client, redirect};
 
 /// What a repository does with a request for some content that has no login.
@@ -125,11 +126,17 @@ impl NotedPart {
         &self.origin
     }
 
+    /// Its URL without a query, if it is noted as public.
+    pub fn public_url(&self) -> Option<Url> {
+        let url = self.origin.url(self.request.uri().path());
+        url.filter(|_| self.is_public())
+    }
+
     async fn find(node: &Handle, url: &Url) -> Option<Self> {
         let (origin, path) = (Origin::of_url(url)?, ContentPath::of(url.path())?);
         let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
-        let request = Request::get(url.path()).header(USER_AGENT, agent);
-        let request = request.body(()).ok()?;
+        let request = Request::get(&url[Position::BeforePath..Position::AfterQuery]);
+        let request = request.header(USER_AGENT, agent).body(()).ok()?;
         let (place, topic) = (Place::of(&request, path)?, origin.url("/")?);
         let names = std::slice::from_ref(&place.name);
         let mut found = node.find_notes(&topic, names, Reach::Here).await;
@@ -180,8 +187,16 @@ impl NotedPart {
     }
 }
 
-/// The URLs that an unchecked public note may be of. Its label names no scheme.
-fn unchecked_urls(note: &Note) -> Option<[Url; 2]> {
+/// Whether [`unchecked_urls`] has this request, so that an older release's guess about it gets checked.
+pub(super) fn is_checkable(origin: &Origin, request: &Request<()>, path: ContentPath<'_>) -> bool {
+    let query = request.uri().query().unwrap_or_default();
+    path.prefix.is_empty()
+        && route_of(request.headers()).is_empty()
+        && usual_queries(&host_of(origin)).iter().any(|it| it == query)
+}
+
+/// The URLs that an unchecked public note may be of. Its label names no scheme and no query.
+fn unchecked_urls(note: &Note) -> Option<Vec<Url>> {
     let record = Record::of(note).filter(|it| it.public_in.is_some() && !it.is_checked)?;
     let Content {
         digest, media_type, ..
@@ -193,10 +208,14 @@ fn unchecked_urls(note: &Note) -> Option<[Url; 2]> {
     } else {
         "manifests"
     };
-    let url = |scheme| {
-        format!("{scheme}://{host}/v2/{repository}/{kind}/{digest}")
-            .parse()
-            .ok()
-    };
-    Some([url("https")?, url("http")?])
+    let mut urls = Vec::new();
+    for scheme in ["https", "http"] {
+        let url = format!("{scheme}://{host}/v2/{repository}/{kind}/{digest}");
+        let mut url = Url::parse(&url).ok()?;
+        for query in usual_queries(host) {
+            url.set_query(Some(query.as_str()).filter(|it| !it.is_empty()));
+            urls.push(url.clone());
+        }
+    }
+    Some(urls)
 }

@@ -129,3 +129,34 @@ fn the_sixth_releases_pin_outlasts_a_mirrors_vendor() {
     without_endpoint(second, &["get", "hf://team/model"]);
     assert_eq!(fs::read(second.path("model/weights")).unwrap(), b"content");
 }
+
+#[test]
+fn only_the_guesses_in_the_sixth_releases_images_are_checked() {
+    let Some(released) = Released::find(SIXTH) else {
+        return;
+    };
+    let cluster = start(&released);
+    let ([first, second], registry) = (cluster.each(), &cluster.source.registry);
+    let [deleted, guessed] = ["deleted", "guessed"].map(|it| Content::publish(&cluster, it, 1));
+    first.ok(&["pin", &deleted.by_tag, "--hosts=all", "--wait"]);
+    registry.delete(&deleted.name);
+    registry.make_private(&format!("{}/blobs", guessed.name), "me:pw");
+    fs::create_dir(first.path(".docker")).unwrap();
+    let login = r#"{"auths": {"registry.test": {"auth": "bWU6cHc="}}}"#;
+    fs::write(first.path(".docker/config.json"), login).unwrap();
+    first.ok(&["pin", &guessed.by_tag, "--hosts=all", "--wait"]);
+
+    for node in [second, first] {
+        upgrade(&cluster, node);
+    }
+    wait_until("the check of both blobs", || {
+        first.log().matches("does not give this part").count() >= 2
+    });
+    begin_outage(&cluster);
+    for node in [first, second] {
+        wait_until("the withdrawal", || {
+            node.pull(&guessed.by_tag, &[]).is_err()
+        });
+        deleted.expect_image(node, &deleted.by_tag);
+    }
+}
