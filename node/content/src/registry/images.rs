@@ -111,7 +111,7 @@ pub(super) fn note_name(path: &str, accepted: &str) -> Option<String> {
     Some(Place::of(&request, ContentPath::of(path)?)?.name)
 }
 
-fn repository_hash(prefix: &str, query: &str, repository: &str) -> String {
+pub(super) fn repository_hash(prefix: &str, query: &str, repository: &str) -> String {
     let name = format!("{prefix} {query} {repository}");
     hex::encode(&blake3::hash(name.as_bytes()).as_bytes()[..16])
 }

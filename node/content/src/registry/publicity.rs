@@ -1,6 +1,6 @@
 //! Asks a registry whether it gives some content without a login.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use dfnode_http::origin::Origin;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use url::{Position, Url};
 
-use super::images::{Content, Place, Record, host_of, usual_queries};
+use super::images::{Content, Place, Record, host_of, repository_hash, usual_queries};
 use super::{ContentPath, anonymous, question};
 use crate::upstream::credential::route_of;
 use crate::upstream::{Client, redirect};
@@ -112,13 +112,7 @@ impl NotedPart {
     /// The [unchecked](Self::unchecked) parts that this host has read with an older release.
     #[dfnode_base::compiled_once]
     pub async fn of_older_pulls(node: &Handle) -> Vec<Self> {
-        let urls: BTreeSet<_> = node
-            .own_notes()
-            .iter()
-            .filter_map(unchecked_urls)
-            .flatten()
-            .collect();
-        Self::unchecked(node, &urls.into_iter().collect::<Vec<_>>()).await
+        Self::unchecked(node, &unchecked_urls(&node.own_notes())).await
     }
 
     /// Its registry.
@@ -126,10 +120,11 @@ impl NotedPart {
         &self.origin
     }
 
-    /// Its URL without a query, if it is noted as public.
+    /// Its URL, if it is noted as public.
     pub fn public_url(&self) -> Option<Url> {
-        let url = self.origin.url(self.request.uri().path());
-        url.filter(|_| self.is_public())
+        let mut url = self.origin.url(self.request.uri().path())?;
+        url.set_query(self.request.uri().query());
+        self.is_public().then_some(url)
     }
 
     async fn find(node: &Handle, url: &Url) -> Option<Self> {
@@ -195,27 +190,67 @@ pub(super) fn is_checkable(origin: &Origin, request: &Request<()>, path: Content
         && usual_queries(&host_of(origin)).iter().any(|it| it == query)
 }
 
-/// The URLs that an unchecked public note may be of. Its label names no scheme and no query.
-fn unchecked_urls(note: &Note) -> Option<Vec<Url>> {
-    let record = Record::of(note).filter(|it| it.public_in.is_some() && !it.is_checked)?;
-    let Content {
-        digest, media_type, ..
-    } = record.content?;
+/// The registry and the repository in a note's label.
+fn last_pulled_from(note: &Note) -> Option<(&str, &str)> {
     let (host, image) = note.label.split_once('/')?;
-    let repository = image.split(':').next()?;
-    let kind = if media_type.is_empty() {
-        "blobs"
-    } else {
-        "manifests"
-    };
-    let mut urls = Vec::new();
-    for scheme in ["https", "http"] {
-        let url = format!("{scheme}://{host}/v2/{repository}/{kind}/{digest}");
-        let mut url = Url::parse(&url).ok()?;
+    Some((host, image.split(':').next()?))
+}
+
+/// The URLs that the unchecked public ones among `notes` may be of, with either scheme.
+///
+/// A note has only a hash of the repository in which it is public. If images share a layer, its own label may name another.
+fn unchecked_urls(notes: &[Note]) -> Vec<Url> {
+    let pulled: BTreeSet<_> = notes.iter().filter_map(last_pulled_from).collect();
+    let mut by_hash = BTreeMap::new();
+    for (host, repository) in pulled {
         for query in usual_queries(host) {
-            url.set_query(Some(query.as_str()).filter(|it| !it.is_empty()));
-            urls.push(url.clone());
+            let hash = repository_hash("", &query, repository);
+            by_hash.insert((host, hash), (repository, query));
         }
     }
-    Some(urls)
+    let without_scheme = |note: &Note| {
+        let record = Record::of(note).filter(|it| !it.is_checked)?;
+        let ((host, _), content) = (last_pulled_from(note)?, record.content?);
+        let (repository, query) = by_hash.get(&(host, record.public_in?))?;
+        let kind = if content.media_type.is_empty() {
+            "blobs"
+        } else {
+            "manifests"
+        };
+        let rest = format!("{host}/v2/{repository}/{kind}/{}?{query}", content.digest);
+        Some(rest.trim_end_matches('?').to_owned())
+    };
+    let rests: BTreeSet<_> = notes.iter().filter_map(without_scheme).collect();
+    let urls = rests
+        .iter()
+        .flat_map(|it| [format!("https://{it}"), format!("http://{it}")]);
+    urls.flat_map(|it| it.parse()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_layer_is_checked_where_it_was_public() {
+        let noted = |label: &str, digest: &str, is_checked| {
+            let record = Record {
+                content: Some(Content {
+                    digest: digest.to_owned(),
+                    ..Content::default()
+                }),
+                public_in: Some(repository_hash("", "", "base")),
+                is_checked,
+            };
+            let mut note = record.to_note();
+            label.clone_into(&mut note.label);
+            note
+        };
+        let urls = unchecked_urls(&[noted("r/base:1", "a", true), noted("r/app:1", "b", false)]);
+        let urls: Vec<_> = urls.iter().map(Url::as_str).collect();
+        assert_eq!(
+            urls,
+            ["https://r/v2/base/blobs/b", "http://r/v2/base/blobs/b"]
+        );
+    }
 }
