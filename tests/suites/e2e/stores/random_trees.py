@@ -92,7 +92,8 @@ def fill(rng, server, folder, depth=0):
     names = list(dict.fromkeys(random_name(rng, server) for _ in range(rng.randint(0 if depth else 1, 4))))
     links = []
     for number, name in enumerate(names):
-        link = quote(os.fsencode(name))
+        # Python's server finds a name that is not UTF-8 only by its own spelling.
+        link = quote(name, errors="surrogatepass" if server == "python" else "surrogateescape")
         if depth < 3 and (depth or number) and rng.random() < 0.35:
             fill(rng, server, folder / name, depth + 1)
             links.append(f'<a href="{link}{rng.choice(["/", ""])}">more</a>')
