@@ -78,6 +78,8 @@ class Side:
         self.victim, self.log = self.output.with_name("victim"), HOME / "log"
         # The kill comes after so many bytes, which may be lost.
         self.gate = situation.killed and sum(map(len, self.files.values())) // 3
+        # Responses stop only between chunks, so this exceeds the gate.
+        self.before_kill = 0
         self.peak, self.sent, self.has_failed, self.has_lied = 0, 0, False, False
 
     def words(self, is_get: bool) -> list[str]:
@@ -204,7 +206,7 @@ class Side:
                 killed = running[: self.it.killed]
                 for pid in killed:
                     os.kill(pid, signal.SIGKILL)
-                GATE.value = 0
+                self.before_kill, GATE.value = SENT.value, 0
             for pid, status in [os.waitpid(it, os.WNOHANG) for it in running]:
                 if pid:
                     running.remove(pid)
@@ -227,7 +229,7 @@ def faults_of(plain: Side, get: Side, is_possible: bool) -> list[str]:
     if is_possible and not get.has_failed:
         # A node drops the first response of a file that does not fit its cache, and the kernel may have all of it.
         factor = 2.1 if it.cache == "1M" else 1.1
-        checks["takes more from the source"] = get.sent > factor * plain.sent + SPARE_BYTES + get.gate
+        checks["takes more from the source"] = get.sent > factor * plain.sent + SPARE_BYTES + get.before_kill
         checks["writes a right file again"] = any(get.was_right[name] != get.is_right.get(name) for name in untouched)
     if "renames" not in it.lacks:
         # On a network file system, a lock doubles the round trips of a small file.
