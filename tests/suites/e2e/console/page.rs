@@ -3,8 +3,9 @@
 use dfnode_tests::browser::{self, Browser};
 use dfnode_tests::cluster::{Cluster, Node, Options};
 use dfnode_tests::files::noise;
-use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn};
+use dfnode_tests::lab::{Job, Lab, Process, Shape, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
+use dfnode_tests::sizes::full;
 use serde_json::{Value, json};
 
 use super::large;
@@ -20,7 +21,9 @@ const ESCAPE: char = '\u{e00c}';
 
 #[test]
 fn the_console_shows_and_steers_a_cluster() {
-    let Some(_turn) = share_turn(&[&browser::PROGRAMS[..], &["nginx"]].concat()) else {
+    // The long form's hundreds of daemons need all processors.
+    let turn = if full() { take_turn } else { share_turn };
+    let Some(_turn) = turn(&[&browser::PROGRAMS[..], &["nginx"]].concat()) else {
         return;
     };
     let lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);

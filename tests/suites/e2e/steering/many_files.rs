@@ -1,11 +1,11 @@
-//! Jobs whose lists of files are too long for the record.
+//! Jobs whose lists of files are too long for the record. `DFNODE_LARGE_JOBS` sets the number of pins.
 
-use std::fs;
 use std::time::{Duration, Instant};
+use std::{env, fs};
 
 use dfnode_tests::binary::dfnode_wrapper;
 use dfnode_tests::cluster::Node;
-use dfnode_tests::lab::{Job, Lab, Shape, share_turn};
+use dfnode_tests::lab::{Job, Lab, Shape, share_turn, take_turn};
 use dfnode_tests::releases::{Released, THIRD};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::sizes::full;
@@ -33,10 +33,12 @@ fn run_job(node: &Node<'_>, args: &[&str]) {
 
 #[test]
 fn large_jobs_leave_memory_descriptors_and_the_record() {
-    let Some(_turn) = share_turn(&["nginx"]) else {
+    let turn = if full() { take_turn } else { share_turn };
+    let Some(_turn) = turn(&["nginx"]) else {
         return;
     };
-    let (files, jobs) = if full() { (50_000, 20) } else { (200, 3) };
+    let files = if full() { 50_000 } else { 200 };
+    let jobs = env::var("DFNODE_LARGE_JOBS").map_or(3, |it| it.parse().unwrap());
     let lab = Lab::new(3, Shape::Unshaped, Shape::Unshaped);
     let origin = Origin::start(lab.source());
     let folder = publish(&origin, "set", files);
