@@ -15,7 +15,7 @@ use dfnode_content::registry::publicity::NotedPart;
 use dfnode_content::upstream::Client;
 use dfnode_node::outbound::Allowlist;
 use tokio::time::{sleep, timeout};
-use url::Url;
+use url::{Position, Url};
 
 use super::Jobs;
 use super::manage::is_public;
@@ -98,10 +98,18 @@ fn in_doubt(jobs: &Jobs, mut parts: Vec<NotedPart>) -> Vec<NotedPart> {
     if !parts.is_empty() {
         let all = jobs.all();
         let pins = all.values().filter(|it| it.is_active() && is_public(it));
-        let given: BTreeSet<_> = pins.flat_map(|it| image_urls(it)).collect();
-        parts.retain(|it| !it.public_url().is_some_and(|url| given.contains(&url)));
+        let urls = pins.flat_map(|it| image_urls(it));
+        let given: BTreeSet<_> = urls.map(|it| without_repository(&it)).collect();
+        let is_given = |url: Url| given.contains(&without_repository(&url));
+        parts.retain(|it| !it.public_url().is_some_and(is_given));
     }
     parts
+}
+
+/// The registry and the digest in a part's URL. Images that share a layer share its note too.
+fn without_repository(url: &Url) -> String {
+    let digest = url.path().rsplit('/').next().unwrap_or_default();
+    format!("{} {digest}", &url[..Position::BeforePath])
 }
 
 /// Leaves a registry at the first part for which it gives no answer.

@@ -26,7 +26,7 @@ use super::publicity::is_checkable;
 use super::question::{Answered, DIGEST, is_replaced};
 use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
-use crate::catalogue::notes::topic::{Topic, answer_in};
+use crate::catalogue::notes::topic::{Closure, Topic, answer_in};
 use crate::image::ImageName;
 use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
@@ -247,7 +247,35 @@ async fn recall(
 ) -> Option<Content> {
     let last = noted(registries, origin, request, reach).await?;
     let meant = Box::pin(meant_instead(registries, origin, request, &last, reach)).await;
-    Some(meant.unwrap_or(last))
+    if meant.is_some() {
+        return meant;
+    }
+    let is_withdrawn = is_withdrawn(registries, origin, request, &last.digest).await;
+    (is_withdrawn != Some(true)).then_some(last)
+}
+
+/// Whether the registry has refused a tag's manifest by its `digest`, since it last gave it by that tag.
+#[dfnode_base::compiled_once]
+async fn is_withdrawn(
+    registries: &Registries,
+    origin: &Origin,
+    request: &Request<()>,
+    digest: &str,
+) -> Option<bool> {
+    let node = &registries.client.node;
+    let path = ContentPath::of(request.uri().path())?;
+    if !path.is_tag() || node.settings().outage_pulls() == OutagePulls::All {
+        return None;
+    }
+    let exact = witness::by_digest(request, digest)?;
+    let names = [
+        Place::of(request, path)?.name,
+        Place::of(&exact, ContentPath::of(exact.uri().path())?)?.name,
+    ];
+    let topic = origin.url("/")?;
+    let mut found = node.find_notes(&topic, &names, Reach::Keepers).await;
+    let (manifest, tag) = (found.pop()?.youngest?, answer_in(&found.pop()?)?);
+    Some(Record::of(&manifest)?.content.is_none() && !Closure::of(&manifest).spares(&tag))
 }
 
 /// The image that a tag means, if that is not the one that was noted `last`.
@@ -310,7 +338,7 @@ async fn noted(
         is_checked,
         ..
     } = Record::of(&youngest)?;
-    // An older release's guess counts only if the registry will be asked about it.
+    // An older release's guess counts only if the host that made it can check it once it is upgraded.
     let is_guess = public_in.is_some() && !is_checked && !path.is_tag();
     let gets_checked = || !found.of_pins.is_empty() || is_checkable(origin, request, path);
     if is_guess && mode != OutagePulls::All && !gets_checked() {

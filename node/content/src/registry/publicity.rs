@@ -16,6 +16,7 @@ use url::{Position, Url};
 
 use super::images::{Content, Place, Record, host_of, repository_hash, usual_queries};
 use super::{ContentPath, anonymous, question};
+use crate::catalogue::notes::topic::answer_in;
 use crate::upstream::credential::route_of;
 use crate::upstream::{Client, redirect};
 
@@ -120,11 +121,11 @@ impl NotedPart {
         &self.origin
     }
 
-    /// Its URL, if it is noted as public.
+    /// Its URL, if it is noted as public in any repository.
     pub fn public_url(&self) -> Option<Url> {
         let mut url = self.origin.url(self.request.uri().path())?;
         url.set_query(self.request.uri().query());
-        self.is_public().then_some(url)
+        (self.note.travels && self.record.public_in.is_some()).then_some(url)
     }
 
     async fn find(node: &Handle, url: &Url) -> Option<Self> {
@@ -135,14 +136,14 @@ impl NotedPart {
         let (place, topic) = (Place::of(&request, path)?, origin.url("/")?);
         let names = std::slice::from_ref(&place.name);
         let mut found = node.find_notes(&topic, names, Reach::Here).await;
-        let youngest = found.pop()?.youngest?;
+        let own = found.pop()?.own?;
         Some(Self {
             origin,
             request,
             place,
             is_manifest: path.is_manifest,
-            record: Record::of(&youngest).filter(|it| it.content.is_some())?,
-            note: youngest,
+            record: Record::of(&own).filter(|it| it.content.is_some())?,
+            note: own,
         })
     }
 
@@ -150,21 +151,37 @@ impl NotedPart {
         self.note.travels && self.record.public_in.as_ref() == Some(&self.place.repository)
     }
 
-    /// Asks for it without a login, and notes the answer. Returns `None` if the registry gives no clear one.
+    /// Finds out whether it is public, and notes that. Returns `None` if the registry gives no clear answer.
     #[dfnode_base::compiled_once]
     pub async fn check(self, client: &Client) -> Option<()> {
+        let (topic, names) = (self.origin.url("/")?, [self.place.name.clone()]);
+        let mut found = client.node.find_notes(&topic, &names, Reach::Keepers).await;
+        // One repository's grant serves all hosts and images. A refusal may be another repository's.
+        let granted = answer_in(&found.pop()?).filter(|note| {
+            Record::of(note).is_some_and(|it| it.is_checked && it.public_in.is_some())
+        });
+        let (was_granted, label) = (granted.is_some(), self.note.label.clone());
+        let mut note = match granted {
+            Some(note) => note,
+            None => self.ask_registry(client).await?,
+        };
+        note.label = label;
+        let notes = vec![(names[0].clone(), note)];
+        client.node.write_notes(&topic, notes).await;
+        if !was_granted {
+            client.node.hooks().send_notes(&topic, &names).await;
+        }
+        Some(())
+    }
+
+    /// Asks for it without a login, and returns the note of the answer.
+    async fn ask_registry(self, client: &Client) -> Option<Note> {
         let (mut record, mut note, mut at) = (self.record, self.note, Instant::now());
-        match ask(
-            client,
-            &self.origin,
-            &self.request,
-            record.content.as_ref()?,
-        )
-        .await
-        {
+        let content = record.content.as_ref()?;
+        match ask(client, &self.origin, &self.request, content).await {
             Access::Given => (record.public_in, note.travels) = (Some(self.place.repository), true),
             Access::WantsLogin | Access::Missing if record.public_in.is_some() => {
-                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "an image will not work during an outage, because its registry does not give this part without a login");
+                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "an image may not work during an outage, because its registry does not give this part without a login");
                 (record, at) = (Record::default(), Instant::now());
             }
             Access::WantsLogin | Access::Missing => {}
@@ -172,13 +189,7 @@ impl NotedPart {
         }
         record.is_checked = true;
         (note.text, note.age) = (record.to_note().text, at.elapsed());
-        let (topic, name) = (self.origin.url("/")?, self.place.name);
-        client
-            .node
-            .write_notes(&topic, vec![(name.clone(), note)])
-            .await;
-        client.node.hooks().send_notes(&topic, &[name]).await;
-        Some(())
+        Some(note)
     }
 }
 
@@ -198,7 +209,8 @@ fn last_pulled_from(note: &Note) -> Option<(&str, &str)> {
 
 /// The URLs that the unchecked public ones among `notes` may be of, with either scheme.
 ///
-/// A note has only a hash of the repository in which it is public. If images share a layer, its own label may name another.
+/// A note has only a hash of the repository in which it is public. If images share a layer, its own label may name another,
+/// and either of them may have been deleted since.
 fn unchecked_urls(notes: &[Note]) -> Vec<Url> {
     let pulled: BTreeSet<_> = notes.iter().filter_map(last_pulled_from).collect();
     let mut by_hash = BTreeMap::new();
@@ -210,17 +222,19 @@ fn unchecked_urls(notes: &[Note]) -> Vec<Url> {
     }
     let without_scheme = |note: &Note| {
         let record = Record::of(note).filter(|it| !it.is_checked)?;
-        let ((host, _), content) = (last_pulled_from(note)?, record.content?);
+        let ((host, last), content) = (last_pulled_from(note)?, record.content?);
         let (repository, query) = by_hash.get(&(host, record.public_in?))?;
         let kind = if content.media_type.is_empty() {
             "blobs"
         } else {
             "manifests"
         };
-        let rest = format!("{host}/v2/{repository}/{kind}/{}?{query}", content.digest);
-        Some(rest.trim_end_matches('?').to_owned())
+        Some([*repository, last].map(|repository| {
+            let rest = format!("{host}/v2/{repository}/{kind}/{}?{query}", content.digest);
+            rest.trim_end_matches('?').to_owned()
+        }))
     };
-    let rests: BTreeSet<_> = notes.iter().filter_map(without_scheme).collect();
+    let rests: BTreeSet<_> = notes.iter().filter_map(without_scheme).flatten().collect();
     let urls = rests
         .iter()
         .flat_map(|it| [format!("https://{it}"), format!("http://{it}")]);
@@ -232,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shared_layer_is_checked_where_it_was_public() {
+    fn a_shared_layer_is_checked_in_both_repositories() {
         let noted = |label: &str, digest: &str, is_checked| {
             let record = Record {
                 content: Some(Content {
@@ -250,7 +264,12 @@ mod tests {
         let urls: Vec<_> = urls.iter().map(Url::as_str).collect();
         assert_eq!(
             urls,
-            ["https://r/v2/base/blobs/b", "http://r/v2/base/blobs/b"]
+            [
+                "https://r/v2/app/blobs/b",
+                "http://r/v2/app/blobs/b",
+                "https://r/v2/base/blobs/b",
+                "http://r/v2/base/blobs/b"
+            ]
         );
     }
 }

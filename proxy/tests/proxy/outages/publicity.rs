@@ -1,13 +1,50 @@
 //! Which answers make a part of an image public, and which withdraw that.
 
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
 use dfnode_content::registry::publicity::NotedPart;
 use dfnode_content::upstream::Client;
+use dfnode_node::notes::Reach;
 use dfnode_proxy::Config;
 use reqwest::{Method, StatusCode};
 
 use super::{ALICE, ANONYMOUS, Image, ask, noted, parts, with_tokens};
-use crate::registry::{Kind, ToNodes, digest_of};
-use crate::world::{World, eventually};
+use crate::registry::{Kind, Registry, ToNodes, digest_of};
+use crate::world::{Host, World, eventually};
+
+async fn plain_registry(world: &World) -> Registry {
+    let kind = Kind {
+        is_plain: true,
+        ..Kind::default()
+    };
+    world.registry(kind).await
+}
+
+/// Rewrites a note as release 0.5.0 would have written it just now, in a pull of `image`.
+async fn make_guess(host: &Host, registry: &Registry, name: String, image: &str) {
+    let topic: reqwest::Url = registry.url("/").parse().unwrap();
+    let names = [name.clone()];
+    let own = async || {
+        let mut found = host.node().find_notes(&topic, &names, Reach::Here).await;
+        found.pop()?.own
+    };
+    eventually("the part is noted", async || own().await.is_some()).await;
+    let mut note = own().await.unwrap();
+    note.text = note.text.replace(r#","is_checked":true"#, "");
+    (note.label, note.age) = (format!("{}/{image}", topic.authority()), Duration::ZERO);
+    host.node().write_notes(&topic, vec![(name, note)]).await;
+}
+
+async fn check_guesses(host: &Host) {
+    let data = tempfile::tempdir().unwrap();
+    let config = Config::new(data.path().to_owned()).client();
+    let client = Client::new(config, host.node().clone(), None, Box::new(|_| {})).unwrap();
+    for part in NotedPart::of_older_pulls(host.node()).await {
+        part.check(&client).await.unwrap();
+    }
+    assert!(NotedPart::of_older_pulls(host.node()).await.is_empty());
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_public_manifest_opens_no_layer() {
@@ -31,9 +68,8 @@ async fn a_public_manifest_opens_no_layer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_layers_that_an_older_release_noted_are_checked() {
-    let (world, data) = (World::start(1).await, tempfile::tempdir().unwrap());
-    let (host, config) = (world.host(0), Config::new(data.path().to_owned()).client());
-    let client = Client::new(config, host.node().clone(), None, Box::new(|_| {})).unwrap();
+    let world = World::start(1).await;
+    let host = world.host(0);
     // No check can know the last query.
     for (seed, query, is_private, is_served) in [
         (627, "", false, true),
@@ -42,12 +78,7 @@ async fn the_layers_that_an_older_release_noted_are_checked() {
         (641, "ns=docker.io", true, false),
         (642, "ns=other.test", true, false),
     ] {
-        let registry = world
-            .registry(Kind {
-                is_plain: true,
-                ..Kind::default()
-            })
-            .await;
+        let registry = plain_registry(&world).await;
         let image = Image::push(&registry, "app", seed);
         let url = format!("{}?{query}", registry.url(&image.layer_path()));
         let (digest, url) = (
@@ -63,22 +94,12 @@ async fn the_layers_that_an_older_release_noted_are_checked() {
         };
         assert!(unchecked().await.is_none());
 
-        let mut notes = host.node().own_notes().into_iter();
-        let mut note = notes.find(|it| it.text.contains(&digest)).unwrap();
-        note.text = note.text.replace(r#","is_checked":true"#, "");
-        let (topic, name) = (
-            registry.url("/").parse().unwrap(),
-            format!("blob   {query} {digest}"),
-        );
-        host.node().write_notes(&topic, vec![(name, note)]).await;
+        make_guess(host, &registry, format!("blob   {query} {digest}"), "app").await;
         registry.configure(|kind| {
             (kind.hides_blobs, kind.reader) = (is_private, ALICE.map(str::to_owned));
         });
         assert!(unchecked().await.is_some());
-        for part in NotedPart::of_older_pulls(host.node()).await {
-            part.check(&client).await.unwrap();
-        }
-        assert!(NotedPart::of_older_pulls(host.node()).await.is_empty());
+        check_guesses(host).await;
 
         registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
         assert_eq!(
@@ -87,6 +108,69 @@ async fn the_layers_that_an_older_release_noted_are_checked() {
             "{seed}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_manifest_withdraws_its_tag() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), plain_registry(&world).await);
+    let image = Image::push(&registry, "app", 643);
+    let digest = image.pull_and_note(host, &registry, None).await;
+    make_guess(host, &registry, format!("manifest    {digest}"), "app").await;
+    registry.configure(|kind| (kind.closed, kind.reader) = ("app", ALICE.map(str::to_owned)));
+    check_guesses(host).await;
+    registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+    let tag = registry.url(&image.manifest_path("latest"));
+    let got = ask(host, Method::GET, tag, None).await;
+    assert_eq!(got.err(), Some(StatusCode::BAD_GATEWAY));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_layer_outlasts_one_repositorys_refusal() {
+    for (seed, closed) in [(644, "app"), (645, "base")] {
+        let world = World::start(1).await;
+        let (host, registry) = (world.host(0), plain_registry(&world).await);
+        let [app, base] = ["app", "base"].map(|it| Image::push(&registry, it, seed));
+        let other = Image::push(&registry, "app", 646);
+        for image in [&other, &base] {
+            let digest = image.pull_and_note(host, &registry, None).await;
+            let name = format!("manifest    {digest}");
+            make_guess(host, &registry, name, image.repository).await;
+        }
+        let name = format!("blob    {}", digest_of(&app.layer));
+        make_guess(host, &registry, name, "app").await;
+        registry.configure(|kind| (kind.closed, kind.reader) = (closed, ALICE.map(str::to_owned)));
+        check_guesses(host).await;
+        registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+        let open = if closed == "app" { base } else { app };
+        let got = ask(host, Method::GET, registry.url(&open.layer_path()), None).await;
+        assert!(got.is_ok_and(|it| it.body == open.layer), "{closed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_hosts_check_serves_the_others() {
+    let world = World::start(2).await;
+    let (hosts, registry) = (
+        [0, 1].map(|it| world.host(it)),
+        plain_registry(&world).await,
+    );
+    let image = Image::push(&registry, "app", 647);
+    for host in hosts {
+        image.pull_and_note(host, &registry, None).await;
+    }
+    for host in hosts {
+        let name = format!("blob    {}", digest_of(&image.layer));
+        make_guess(host, &registry, name, "app").await;
+    }
+    let mut requests = Vec::new();
+    for host in hosts {
+        let before = registry.counts().requests.load(SeqCst);
+        check_guesses(host).await;
+        requests.push(registry.counts().requests.load(SeqCst) - before);
+        noted(host, &digest_of(&image.layer)).await;
+    }
+    assert_eq!(requests, [1, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

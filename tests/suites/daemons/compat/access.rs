@@ -138,8 +138,12 @@ fn only_the_guesses_in_the_sixth_releases_images_are_checked() {
     let cluster = start(&released);
     let ([first, second], registry) = (cluster.each(), &cluster.source.registry);
     let [deleted, guessed] = ["deleted", "guessed"].map(|it| Content::publish(&cluster, it, 1));
+    // The note of the layer then names another repository than the pin's.
+    let base = registry.push("team/base:1", &[&deleted.files[WEIGHTS][1..]]);
+    first.ok(&["preheat", &base.by_tag, "--hosts=all", "--wait"]);
     first.ok(&["pin", &deleted.by_tag, "--hosts=all", "--wait"]);
     registry.delete(&deleted.name);
+    registry.delete("team/base");
     registry.make_private(&format!("{}/blobs", guessed.name), "me:pw");
     fs::create_dir(first.path(".docker")).unwrap();
     let login = r#"{"auths": {"registry.test": {"auth": "bWU6cHc="}}}"#;
