@@ -59,6 +59,23 @@ fn no_older_version_follows_a_direct_download() {
 }
 
 #[test]
+fn no_older_version_follows_another_credential() {
+    let cluster = Cluster::start(&[""]);
+    let ([node], token) = (cluster.each(), &["-H", "Authorization: Bearer x"][..]);
+    for (name, one, other) in [("plain", &[][..], token), ("token", token, &[][..])] {
+        let url = cluster.source.publish(name, &[1]);
+        assert_eq!(version_from(node, &url, one), 1);
+        cluster.source.publish(name, &[2]);
+        let fresh = |flags: &[&'static str]| [flags, &["--max-age=0"]].concat();
+        assert_eq!(version_from(node, &url, &fresh(other)), 2, "{name}");
+        assert_eq!(version_from(node, &url, one), 2, "{name}");
+        cluster.source.publish(name, &[3]);
+        assert_eq!(version_from(node, &url, &fresh(one)), 3, "{name}");
+        assert_eq!(version_from(node, &url, other), 3, "{name}");
+    }
+}
+
+#[test]
 fn a_restart_brings_no_peers_older_version() {
     let cluster = Cluster::start(&["", ""]);
     let [peer, node] = cluster.each();

@@ -100,6 +100,9 @@ impl Callers {
                         age: age_on_arrival(now, tracker, task, waiting)
                             .filter(|_| !meta.has_no_source()),
                     };
+                    if is_confirmed && wants_current(waiting) {
+                        self.copies.note(now, waiting.file, task, meta.version);
+                    }
                     waiting.admission.send_replace(Some(admission));
                     has_admitted = true;
                 }
@@ -125,7 +128,7 @@ impl Callers {
         last.is_some_and(|(other, age)| tracker.may_precede(now, &task, other, age))
     }
 
-    /// Whether another version may have gone past the cache since the source confirmed this one.
+    /// Whether a caller may have got another version, past the cache or from another copy, since the source confirmed this one.
     fn is_overtaken(
         &self,
         now: Now,
@@ -134,11 +137,15 @@ impl Callers {
         version: VersionId,
     ) -> bool {
         let uncached = &self.context.news.uncached;
-        let other = uncached.last_other_than(&waiting.request.url, version);
-        other.is_some_and(|other| {
-            let age = tracker.confirmation_age(now, &waiting.asked_for);
-            age.is_none_or(|age| age >= now.saturating_since(Clock::at(other)))
-        })
+        let past_cache = uncached.last_other_than(&waiting.request.url, version);
+        let from_copy = self.copies.last_other_than(waiting.file, version);
+        past_cache
+            .map(Clock::at)
+            .max(from_copy)
+            .is_some_and(|other| {
+                let age = tracker.confirmation_age(now, &waiting.asked_for);
+                age.is_none_or(|age| age >= now.saturating_since(other))
+            })
     }
 
     /// Moves a caller that still waits to a `newer` version, or else lets it have the task's.
@@ -249,13 +256,15 @@ impl Callers {
     }
 }
 
-/// Whether a caller wants the current version of a URL, and accepts a confirmation from before it came.
-fn takes_earlier_confirmation(waiting: &Waiting) -> bool {
+/// Whether a caller wants the current version of a URL.
+fn wants_current(waiting: &Waiting) -> bool {
     let request = &waiting.request;
-    request.max_age != Some(Duration::ZERO)
-        && request.content.is_none()
-        && request.version().is_none()
-        && waiting.earlier.is_none()
+    request.content.is_none() && request.version().is_none() && waiting.earlier.is_none()
+}
+
+/// Whether it also accepts a confirmation from before it came.
+fn takes_earlier_confirmation(waiting: &Waiting) -> bool {
+    wants_current(waiting) && waiting.request.max_age != Some(Duration::ZERO)
 }
 
 /// A job gets an unconfirmed version only if it asks for one.

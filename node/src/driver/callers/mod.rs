@@ -3,6 +3,7 @@
 mod admission;
 mod audit;
 mod bypassed;
+mod copies;
 mod direct;
 mod earlier;
 mod fallback;
@@ -40,6 +41,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::bypassed::Bypassed;
+use self::copies::Copies;
 pub(crate) use self::job::DownloadJob;
 use self::patience::Patience;
 use self::report::Context;
@@ -66,6 +68,7 @@ pub(super) struct Callers {
     /// The number of downloads, including the direct ones and those that wait for free space.
     running: usize,
     bypassed: Bypassed,
+    copies: Copies,
     last_number: u64,
     wait_reasons_published: Now,
 }
@@ -75,6 +78,8 @@ struct Waiting {
     request: Arc<Fetch>,
     /// The task that it asks for.
     asked_for: TaskId,
+    /// That task without a credential.
+    file: TaskId,
     /// The earlier version of that task, if it waits for one.
     earlier: Option<VersionId>,
     /// Starts the comparison with the versions that lie aside, which must end before it gets an unconfirmed one.
@@ -104,6 +109,7 @@ impl Callers {
         });
         Self {
             bypassed: Bypassed::load(&context.data, context.store.clock()),
+            copies: Copies::new(),
             context,
             waiting: BTreeMap::new(),
             replicas: BTreeMap::new(),

@@ -183,9 +183,11 @@ impl Callers {
         let came = request.claim().map(Claim::began).or(asked);
         let (decide, decision) = watch::channel(Decision::Pending);
         let (admit, admission) = watch::channel(None);
+        let owner = machines.access.owner(task);
         let waiting = Waiting {
             request: Arc::clone(request),
             asked_for,
+            file: owner.map_or(asked_for, |_| task_of(request, None)),
             earlier,
             comparison: Once::new(),
             is_compared: request.version().is_some(),
