@@ -143,7 +143,9 @@ pub(super) async fn inspect(
             error @ (GetError::Usage { .. }
             | GetError::NotFound
             | GetError::Cluster { .. }
-            | GetError::SourceRefused { status: 401 | 403 }),
+            | GetError::SourceRefused {
+                status: 401 | 403 | 410 | 451,
+            }),
         )) => Err(shared.explain(&opened, error.into()).await),
         // The cluster may stand in for a source that fails, and an older node cannot ask.
         Ok(Err(_)) | Err(_) => Ok(None),

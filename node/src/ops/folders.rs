@@ -5,13 +5,17 @@ use std::sync::Arc;
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
 use dfnode_api::stand_in::{Filters, Meaning};
+use dfnode_http::classify;
 use dfnode_source::pack::{PackedFile, is_in_store};
 use dfnode_source::{Inspection, Page, is_web};
+use dfnode_tracker::SourceFailure;
+use hyper::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::dispatch::Operations;
 use super::operation::OpError;
+use crate::answers::has_own_rule;
 use crate::packs;
 
 /// Lists a page of the folder at a request's URL, with that request's credentials.
@@ -86,7 +90,31 @@ pub(super) async fn inspect(
     if let Err(blocked) = node.policy.check_url(&url) {
         return Ok(Err(blocked.into()));
     }
-    Ok(node.sources.inspect(settings, uid_of(who), request).await)
+    let uid = uid_of(who);
+    let found = node
+        .sources
+        .inspect(settings.clone(), uid, request.clone())
+        .await;
+    if let Some(refusal) = found.as_ref().err().and_then(refusal_in)
+        && !has_own_rule(&request)
+        && let Some(mut request) = node.sources.directed(settings, uid, request).await
+        && let Some(store) = node.store.upgrade()
+    {
+        node.host_local.localise(&mut request).await;
+        node.answers.note_failure(&store, &request, &refusal, false);
+    }
+    Ok(found)
+}
+
+/// The source's refusal of a file, if that is the cause of `error`.
+fn refusal_in(error: &GetError) -> Option<SourceFailure> {
+    if let GetError::SourceRefused { status } = *error {
+        let class = classify(StatusCode::from_u16(status).ok()?, &HeaderMap::new());
+        return class
+            .is_refusal()
+            .then_some(SourceFailure::Refused { status });
+    }
+    matches!(error, GetError::NotFound).then_some(SourceFailure::NotFound)
 }
 
 pub(super) async fn renew_access(

@@ -219,6 +219,25 @@ fn a_withdrawal_reaches_peers_and_outlasts_restarts() {
 }
 
 #[test]
+fn the_refusal_of_a_dry_run_counts() {
+    let cluster = Cluster::start(&[""]);
+    let [node] = cluster.each();
+    for entry in [Entry::GetUrl, Entry::GetObject] {
+        for (status, is_withdrawn) in [(403, true), (404, true), (451, true), (QUOTA, false)] {
+            let cell = Cell::new(&cluster, entry, status);
+            assert_eq!(cell.ask(node, None), Ok(()));
+            cluster.source.set_status(&cell.name, Some(status));
+            let dry_run = node.run(&["get", &cell.target, "--dry-run"]);
+            let failed = (
+                dry_run.code != Some(0),
+                cell.ask(node, Some(QUOTA)).is_err(),
+            );
+            assert_eq!(failed, (is_withdrawn, is_withdrawn), "{}", cell.name);
+        }
+    }
+}
+
+#[test]
 fn a_refused_client_gets_no_peers_older_copy() {
     let cluster = Cluster::start(&[RULE; 2]);
     let ([refused, other], source) = (cluster.each(), &cluster.source);
