@@ -197,8 +197,8 @@ pub struct Images {
     /// Signals that a refusal has joined a queue.
     refused: Notify,
     roots: Recent<Part, Root>,
-    /// The repositories that refused a request without a login.
-    pub(crate) closed: Recent<(Origin, String)>,
+    /// The repositories that refused a request without a login, and whether they gave that content to a client.
+    pub(crate) closed: Recent<(Origin, String), bool>,
     /// The registries that sent a client to their token server, and have seen no token since.
     pub(crate) challenging: Recent<Origin>,
     /// The hosts for which no member had a [note](REGISTRY_NOTE).

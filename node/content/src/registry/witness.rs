@@ -334,7 +334,11 @@ async fn judge(
     let is_fresh = was_public && was_public_here && known.is_checked && is_recent;
     let old = found.youngest.filter(|_| was_public);
     let repository = (origin.clone(), place.repository.clone());
-    let was_closed = registries.images.closed.has(&repository);
+    // A repository that serves a client after it has refused all may be public again.
+    let closed = &registries.images.closed;
+    let was_closed = closed
+        .get(&repository)
+        .is_some_and(|served| served || !is_given);
     let access = if is_given && is_fresh {
         Access::Unknown
     } else if is_given && !sighting.had_login {
@@ -360,7 +364,7 @@ async fn judge(
     }
     let mut notes = Vec::new();
     if access == Access::WantsLogin && !was_closed {
-        registries.images.closed.insert(repository, ());
+        closed.insert(repository, is_given);
         let catalogue = Catalogue::of(&registries.client.node);
         catalogue.saw_closed(origin, request).await;
         let mut note = Record::default().to_note();

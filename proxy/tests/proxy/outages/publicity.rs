@@ -8,6 +8,7 @@ use dfnode_content::upstream::Client;
 use dfnode_node::notes::Reach;
 use dfnode_proxy::Config;
 use reqwest::{Method, StatusCode};
+use tokio::time::Instant;
 
 use super::{ALICE, ANONYMOUS, Image, ask, noted, parts, with_tokens};
 use crate::registry::{Kind, Registry, ToNodes, digest_of};
@@ -171,6 +172,33 @@ async fn one_hosts_check_serves_the_others() {
         noted(host, &digest_of(&image.layer)).await;
     }
     assert_eq!(requests, [1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_pull_reopens_a_repository() {
+    let world = World::start(1).await;
+    let (host, registry) = (world.host(0), with_tokens(&world).await);
+    let image = Image::push(&registry, "app", 648);
+    let digest = image.pull_and_note(host, &registry, ANONYMOUS).await;
+    let pull = async |login| image.pull(host, &registry, "latest", login).await.is_ok();
+    registry.configure(|kind| kind.closed = "app");
+    assert!(!pull(ANONYMOUS).await);
+    eventually("the manifest is withdrawn", async || {
+        parts(host).await.iter().all(|part| part.digest != digest)
+    })
+    .await;
+    registry.configure(|kind| kind.closed = "");
+    eventually("the image is served again", async || {
+        // Only a token without an authorization brings a new answer for the layer.
+        let token = format!("Bearer {:?}", Instant::now());
+        let pulled = image.pull(host, &registry, "latest", Some(&token)).await;
+        assert_eq!(pulled.as_ref(), Ok(&digest));
+        registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+        let is_served = pull(None).await;
+        registry.configure(|kind| kind.fails = None);
+        is_served
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,6 +53,30 @@ fn expect_in_outage(cluster: &Cluster, token: &str, expected: &[&str]) {
 }
 
 #[test]
+fn a_later_download_reopens_a_model() {
+    let cluster = Cluster::start(&[SETTINGS]);
+    let ([node], hub) = (cluster.each(), &cluster.source.hub);
+    publish(&cluster);
+    let get = |output: &str| run(node, "", &["get", MODEL, "-o", output]).code == Some(0);
+    for round in ["first", "again"] {
+        restrict(&cluster, &[], Some(false));
+        assert!(get(round));
+        wait_until("the model in an outage", || {
+            hub.fail_with(402);
+            let is_served = get(&format!("{round}-outage"));
+            hub.switch_on();
+            is_served
+        });
+        let private = Permissions {
+            repository: Readers::Tokens(vec!["root"]),
+            ..Permissions::default()
+        };
+        hub.set_permissions(NAME, private);
+        assert!(!get("refused"));
+    }
+}
+
+#[test]
 fn a_pin_is_public_file_by_file() {
     let cluster = Cluster::start(&[SETTINGS; 2]);
     let [node, _] = cluster.each();

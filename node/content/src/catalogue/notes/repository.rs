@@ -171,9 +171,12 @@ impl Repository {
         format!("file {commit} {}", self.place.path)
     }
 
-    /// Whether `text` differs from what this host has recently seen under `name`. The call records it as seen.
+    /// Whether `text` differs from what this host has seen under `name` recently, and since the last refusal. The call
+    /// records it as seen.
     pub fn is_news(&self, name: &str, text: &str) -> bool {
-        let (key, hash) = (key_of((self.topic.url.as_str(), name)), key_of(text));
+        let topic = self.topic.url.as_str();
+        let refusal = self.notes.closures.get(&key_of(topic));
+        let (key, hash) = (key_of((topic, name)), key_of((text, refusal)));
         let is_news = self.notes.written.get(&key) != Some(hash);
         if is_news {
             self.notes.written.insert(key, hash);

@@ -79,6 +79,8 @@ pub struct Notes {
     pub(super) turns: KeyedLocks<Key>,
     /// What each note was last written for.
     pub(super) written: Recent<Key, Key>,
+    /// The last refusal that this host has found for each repository. It has ended the notes that were written before.
+    pub(super) closures: Recent<Key, Key>,
     /// The full name that a hub has given to each caller for a name without an owner.
     pub(super) full_names: Recent<Key, Option<String>>,
     /// The repositories at which a caller has used up its retries.
@@ -108,6 +110,7 @@ impl Notes {
             public: Recent::new(LATELY),
             turns: KeyedLocks::default(),
             written: Recent::new(RENEWAL),
+            closures: Recent::new(RENEWAL),
             full_names: Recent::new(LATELY),
             down: Recent::new(LATELY),
             refused: Recent::new(RENEWAL),

@@ -157,6 +157,7 @@ impl Repository {
             refusal: Refusal::read(last),
             asks_keepers: reach != Reach::Here,
         };
+        self.remember(closures.id());
         for note in notes {
             closures.refusal.add(Refusal::read(note));
         }
@@ -168,6 +169,12 @@ impl Repository {
             closures.names = Closure::default();
         }
         closures
+    }
+
+    /// Makes the answers that follow this refusal [news](Self::is_news).
+    fn remember(&self, refusal: Option<RefusalId>) {
+        let topic = key_of(self.topic.url.as_str());
+        self.notes.closures.insert(topic, key_of(refusal));
     }
 
     fn refusal_name(&self) -> String {
@@ -221,6 +228,7 @@ impl Repository {
         let known = if is_next { closures.id() } else { here.id() };
         closures.refusal.add(here.refusal);
         closures.refusal.id = Some(self.notes.refusal_ids.after(known));
+        self.remember(closures.id());
         for (word, bit) in paths.iter().map(|it| bit_of(it)) {
             closures.refusal.paths[word] |= bit;
         }
