@@ -363,7 +363,9 @@ async fn judge(
             .await;
     }
     let mut notes = Vec::new();
-    if access == Access::WantsLogin && !was_closed {
+    if access == Access::Given {
+        closed.remove(&repository);
+    } else if access == Access::WantsLogin && !was_closed {
         closed.insert(repository, is_given);
         let catalogue = Catalogue::of(&registries.client.node);
         catalogue.saw_closed(origin, request).await;

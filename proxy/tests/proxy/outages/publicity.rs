@@ -181,12 +181,15 @@ async fn a_later_pull_reopens_a_repository() {
     let image = Image::push(&registry, "app", 648);
     let digest = image.pull_and_note(host, &registry, ANONYMOUS).await;
     let pull = async |login| image.pull(host, &registry, "latest", login).await.is_ok();
-    registry.configure(|kind| kind.closed = "app");
-    assert!(!pull(ANONYMOUS).await);
-    eventually("the manifest is withdrawn", async || {
-        parts(host).await.iter().all(|part| part.digest != digest)
-    })
-    .await;
+    let close = async || {
+        registry.configure(|kind| kind.closed = "app");
+        assert!(!pull(ANONYMOUS).await);
+        eventually("the manifest is withdrawn", async || {
+            parts(host).await.iter().all(|part| part.digest != digest)
+        })
+        .await;
+    };
+    close().await;
     registry.configure(|kind| kind.closed = "");
     eventually("the image is served again", async || {
         // Only a token without an authorization brings a new answer for the layer.
@@ -199,6 +202,11 @@ async fn a_later_pull_reopens_a_repository() {
         is_served
     })
     .await;
+
+    close().await;
+    registry.configure(|kind| kind.fails = Some(StatusCode::BAD_GATEWAY));
+    let got = ask(host, Method::GET, registry.url(&image.layer_path()), None).await;
+    assert_eq!(got.err(), Some(StatusCode::BAD_GATEWAY));
 }
 
 #[tokio::test(flavor = "multi_thread")]
