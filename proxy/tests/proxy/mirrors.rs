@@ -189,7 +189,8 @@ async fn tags_come_from_whoever_may_and_can_answer() {
     assert!(names(&got, &old));
     noted(host, &digest_of(&got.body)).await;
     mirror.stop();
-    assert!(names(&through(host, &path, &name, &mirrors).await, &new));
+    let got = through(host, &path, &name, &mirrors).await;
+    assert!(names(&got, &new), "{got:?}");
     registry.stop();
     eventually("the mirror's notes stand in", async || {
         names(&through(host, &path, &name, &mirrors).await, &old)

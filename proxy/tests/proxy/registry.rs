@@ -227,6 +227,7 @@ impl Registry {
         tokio::spawn(async move {
             loop {
                 let accepted = tokio::select! {
+                    biased;
                     () = stopped.cancelled() => return,
                     accepted = listener.accept() => accepted.unwrap().0,
                 };
@@ -243,7 +244,8 @@ impl Registry {
                             None => serve_connection(served, TokioIo::new(accepted)).await,
                         }
                     };
-                    tokio::select! { () = stopped.cancelled() => {}, () = serving => {} }
+                    // A request that follows the stop gets no answer, however late this task runs.
+                    tokio::select! { biased; () = stopped.cancelled() => {}, () = serving => {} }
                 });
             }
         });
