@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 
 use self::ledger::Subject;
 use self::play::Player;
-use self::story::{QUICK_SEEDS, Story};
+use self::story::{LONG_SEEDS, QUICK_SEEDS, Story};
 use self::world::World;
 
 fn variable(name: &str) -> Option<u64> {
@@ -63,7 +63,7 @@ fn check(seed: u64) -> Result<Vec<Subject>, String> {
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]
 fn whatever_was_promised_is_kept() {
     let first = variable("DFNODE_HOLDS_SEED");
-    let usual = rounds(QUICK_SEEDS, 40);
+    let usual = rounds(QUICK_SEEDS, LONG_SEEDS);
     let count = variable("DFNODE_HOLDS_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
     let first = first.unwrap_or(1);
     let (seeds, outcomes) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));

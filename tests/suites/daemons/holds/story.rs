@@ -4,6 +4,12 @@ use dfnode_tracker::Rng;
 
 /// The seeds from 1 to this one each begin with another kind of trouble, and never wait for a host to be replaced.
 pub(super) const QUICK_SEEDS: u64 = 12;
+/// The long form plays the seeds from 1 to this one.
+pub(super) const LONG_SEEDS: u64 = 40;
+/// The kind of trouble in which a host is only away.
+const ABSENCE: u64 = QUICK_SEEDS - 1;
+/// After this long, the others have replaced an absent host.
+const LONG_ABSENCE_SECS: u64 = 45;
 const DAY: i64 = 24 * 3600;
 
 /// What a user shares, and how.
@@ -99,7 +105,7 @@ impl Story {
         let mut story = Self {
             hosts: *rng.pick(&[3, 3, 4]),
             steps: Vec::new(),
-            is_slow: seed > QUICK_SEEDS && rng.below(12) == 0,
+            is_slow: seed > QUICK_SEEDS && (seed % QUICK_SEEDS == ABSENCE || rng.below(12) == 0),
             is_host_away: false,
             rng,
             shares: Vec::new(),
@@ -335,8 +341,21 @@ impl Story {
         self.share(|it| it.host = host);
         self.work();
         if self.is_slow {
-            self.add([Step::Pause(45)]);
+            self.add([Step::Pause(LONG_ABSENCE_SECS)]);
         }
         self.is_host_away = false;
     }
+}
+
+#[test]
+fn the_long_form_has_both_long_absences() {
+    let steps: Vec<_> = (1..=LONG_SEEDS)
+        .flat_map(|seed| Story::new(seed).steps)
+        .collect();
+    let has = |end: fn(&Step) -> bool| {
+        let mut pairs = steps.windows(2);
+        pairs.any(|it| matches!(it[0], Step::Pause(LONG_ABSENCE_SECS)) && end(&it[1]))
+    };
+    assert!(has(|it| matches!(it, Step::Start(_))), "of a killed host");
+    assert!(has(|it| matches!(it, Step::Reconnect(_))), "in a partition");
 }

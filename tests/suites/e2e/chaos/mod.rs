@@ -36,12 +36,12 @@ const SMALL_DISK: usize = 1;
 /// The size of a run.
 struct Plan {
     hosts: usize,
-    /// File sizes in bytes; repeated entries are more likely.
+    /// File sizes in bytes. All are published, in random order, before any comes again.
     sizes: &'static [usize],
     /// The pause between two new files.
     publish_every: Duration,
-    /// The size of each cache, less than the total published.
-    cache: &'static str,
+    /// The size of each cache. In a full-size run, clients want more than that.
+    cache_megabytes: u64,
     /// The size of the disk that the test fills. Every file fits while it is not filled.
     disk_mebibytes: usize,
 }
@@ -50,7 +50,7 @@ const SMALL: Plan = Plan {
     hosts: 4,
     sizes: &[1, 4096, 300_000, 2_000_000, 8_000_000],
     publish_every: Duration::from_secs(2),
-    cache: "64M",
+    cache_megabytes: 64,
     disk_mebibytes: 96,
 };
 
@@ -62,7 +62,7 @@ const FULL: Plan = Plan {
         8_000_000, 8_000_000, 16_000_000, 16_000_000, 40_000_000, 40_000_000, 100_000_000, 1 << 30,
     ],
     publish_every: Duration::from_secs(8),
-    cache: "3G",
+    cache_megabytes: 1500,
     disk_mebibytes: 2560,
 };
 
@@ -130,13 +130,14 @@ fn whatever_goes_wrong_downloads_stay_correct() {
     eprintln!("DFNODE_CHAOS_SEED={seed}");
     let lab = Lab::new(plan.hosts, Shape::Mbit(100), Shape::Mbit(200));
     let origin = Origin::start(lab.source());
+    let cache = format!("{}M", plan.cache_megabytes);
     let options = [
         "--proxy",
         PROXY,
         "--proxy-rule",
         ".",
         "--cache-size",
-        plan.cache,
+        &cache,
     ];
     let options = Options {
         run: options.map(str::to_owned).to_vec(),
@@ -231,6 +232,7 @@ fn judge(world: &World<'_>, results: &[ClientStats]) {
     assert!(sum(|one| one.whole) > 20, "too few to tell");
     // In a 20 s run, killing a file's only holder twice would dominate the count.
     if full() {
+        assert!(asked > FULL.cache_megabytes << 20, "no cache was full");
         assert!(copies < MAX_COPIES, "{copies} copies: {requests:#?}");
     }
     assert!(peak < MAX_RSS_BYTES, "{peak} bytes resident");

@@ -25,12 +25,16 @@ const SILENT: &str = "source off";
 /// Publishes new files on the source until the run ends.
 pub(super) fn publish(world: &World<'_>, plan: &Plan, seed: u64) {
     let mut rng = Rng::new(seed ^ 0xF11E);
+    let mut left = Vec::new();
     for number in 1.. {
         thread::sleep(plan.publish_every);
         if Instant::now() >= world.end {
             return;
         }
-        world.publish(number, *rng.pick(plan.sizes));
+        if left.is_empty() {
+            left = plan.sizes.to_vec();
+        }
+        world.publish(number, left.swap_remove(rng.index(left.len())));
     }
 }
 

@@ -140,13 +140,15 @@ impl Left {
 
 /// The previous content of an output.
 const OLD: &[u8] = b"old";
+/// The power cuts in one round of the long form. The last of them follows the kernel's own writeback.
+const CUTS: u64 = 60;
 
 #[test]
 fn power_cuts_leave_outputs_whole_or_visibly_short() {
     let Some(_turn) = share_turn(&["nginx", "mkfs.ext4", "mount", "umount", "python3"]) else {
         return;
     };
-    let cuts = rounds(4, 60);
+    let cuts = rounds(4, CUTS);
     let lab = Lab::new(2, Shape::Mbit(200), Shape::Mbit(200));
     let origin = Origin::start(lab.source());
     let content = noise(44, 12_000_000);
@@ -161,7 +163,7 @@ fn power_cuts_leave_outputs_whole_or_visibly_short() {
     let mut left = Vec::new();
     for cut in 1..=cuts {
         // These downloads take over a minute, so the kernel writes some pages back by itself.
-        let is_slow = cut % 64 == 0;
+        let is_slow = cut % CUTS == 0;
         // The first output replaces an existing file.
         fs::write(&outputs[0], OLD).unwrap();
         disk.write_back();
