@@ -4,7 +4,8 @@
 //! - A successful download of the whole file has the digest, whatever its authority sends.
 //! - A caller whom its authority refuses gets nothing. One whose authority has never had any of the content gets none of it.
 //! - A download succeeds if its own authority is honest and reachable, and its own node runs. An earlier lie of that
-//!   authority excuses only a caller that has received some of it.
+//!   authority excuses only a caller that has received some of it, and those that the proxy cannot tell from that one:
+//!   the hub's clients that resume on the same node.
 //!
 //! Nothing that the other authority does is an excuse. Bytes are judged exactly; only for failures does the judge allow
 //! for the time that messages between nodes take.
@@ -15,7 +16,7 @@ mod tests;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::history::{Content, Download, Got, History, Pace, Part, Reply};
+use super::history::{Content, Download, Got, History, Pace, Part, Reply, Way};
 use crate::timeline::{
     CALLER_TIMEOUT, Cause, HANG_TIME, Outcome, TRANSIT, calm_time, delays, length,
 };
@@ -108,13 +109,32 @@ impl Judge<'_> {
     fn excuse(&self) -> Option<Allowed> {
         if !self.download.is_admitted {
             Some(Allowed::Refused)
-        } else if self.download.got.wrong > 0 || self.lies().any(|lie| self.met(&lie.during)) {
+        } else if self.met_lie() || self.may_resume_a_lie() {
             Some(Allowed::FailedWithLie)
         } else if self.met_outage() {
             Some(Allowed::FailedWithSource)
         } else {
             self.lost_node().then_some(Allowed::FailedWithNode)
         }
+    }
+
+    fn met_lie(&self) -> bool {
+        self.download.got.wrong > 0 || self.lies().any(|lie| self.met(&lie.during))
+    }
+
+    /// Whether it resumes at a proxy that has given some client the beginning of a lie.
+    fn may_resume_a_lie(&self) -> bool {
+        let own = self.download;
+        let is_spoilt = |download: &Download| {
+            (download.node, download.authority) == (own.node, own.authority)
+                && matches!(download.way, Way::Hub | Way::Blob)
+                && download.during.start < own.during.end
+                && !matches!(download.outcome, Outcome::Done)
+                && download.got.right + download.got.wrong > 0
+                && Judge { download, ..*self }.met_lie()
+        };
+        matches!((own.way, own.part), (Way::Hub, Part::Rest(_)))
+            && self.history.downloads.iter().any(is_spoilt)
     }
 
     /// What the caller's own authority answered to anybody before the download ended.

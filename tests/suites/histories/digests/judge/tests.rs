@@ -76,6 +76,28 @@ fn only_the_own_authoritys_lie_excuses_anything() {
 }
 
 #[test]
+fn anothers_broken_download_excuses_only_a_resumption() {
+    for (part, node, got, verdict) in [
+        (Part::Rest(1), 0, "m", Ok(FailedWithLie)),
+        (Part::Whole, 0, "m", Err(NeedlessFailure)),
+        (Part::Rest(1), 1, "m", Err(NeedlessFailure)),
+        (Part::Rest(1), 0, "", Err(NeedlessFailure)),
+    ] {
+        let mut history = download(Content::Right, "", FAILED);
+        (history.downloads[0].way, history.downloads[0].part) = (Way::Hub, part);
+        history.replies.push(reply(Second, Content::Shorter, 3..4));
+        history.downloads.push(Download {
+            node,
+            part: Part::Whole,
+            during: secs(3..4),
+            got: Got::compare(b"model", got.as_bytes()),
+            ..history.downloads[0].clone()
+        });
+        assert_eq!(judge(&history), [verdict, Ok(FailedWithLie)]);
+    }
+}
+
+#[test]
 fn a_whole_success_has_the_digest() {
     for (content, part, bytes, verdict) in [
         (Content::Altered, Part::Whole, "model", Ok(Right)),
