@@ -256,6 +256,13 @@ impl RequestContext<'_> {
         self.client.lapse(&self.start.url, wait).await
     }
 
+    /// Whether a registry or hub refuses the token, which it would do to any other kind of request too.
+    fn refuses_token(&self, answer: &ParsedResponse) -> bool {
+        self.request.content.is_some()
+            && answer.redirect.is_none()
+            && answer.response.status() == StatusCode::UNAUTHORIZED
+    }
+
     /// Whether a store or hub asks for the same request again. A web server may mean that it cannot handle ranges.
     fn is_stores_passing_error(&self, answer: &ParsedResponse) -> bool {
         let has = |name: &str| answer.response.headers().contains_key(name);

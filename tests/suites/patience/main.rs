@@ -79,6 +79,7 @@ const RARE_STORIES: &[u64] = &[
     297,  // A hub is late with a file that nobody has.
     334,  // A connection takes longer than `hf` waits.
     436,  // A pin needs several slow connections.
+    454,  // A token expires between the check of a layer and its read.
     833,  // As 334.
     1121, // A pin meets a slow token server.
     1508, // A registry is slow to grant a pin's layer.

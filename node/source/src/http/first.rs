@@ -138,6 +138,7 @@ impl Read<'_> {
                 Ok(given)
             }
             Held::Whole { .. } | Held::Empty => self.whole(answer).await,
+            Held::Nothing if self.context.refuses_token(&answer) => Err(answer.failure().into()),
             Held::Part { .. } | Held::Unclear | Held::Nothing => {
                 let failure = answer.failure();
                 let is_busy = matches!(failure, SourceFailure::Busy { .. });

@@ -133,6 +133,9 @@ impl Read<'_> {
                         others.add(answer.as_sent());
                     }
                 }
+                Fit::Useless if self.context.refuses_token(&answer) => {
+                    return Err(answer.failure().into());
+                }
                 Fit::Useless if is_conditional || by_range => {
                     let failure = answer.failure();
                     let is_busy = matches!(failure, SourceFailure::Busy { .. });

@@ -352,7 +352,15 @@ impl FailoverBody {
             let task = self.node.take().and_then(|node| node.task());
             self.retry = self.next_retry(error, task);
         }
-        self.upstream = Some(Upstream::new(at..until, self.end));
+        let upstream = self.upstream.insert(Upstream::new(at..until, self.end));
+        if self.source.validator == Validator::Digest
+            && matches!(
+                error,
+                StreamError::Get(GetError::SourceRefused { status: 401 })
+            )
+        {
+            upstream.note_refusal(&self.source);
+        }
         Ok(())
     }
 

@@ -66,6 +66,15 @@ impl Upstream {
         }
     }
 
+    /// Sends no further request, because the upstream has refused the client's token for this file.
+    pub(super) fn note_refusal(&mut self, source: &Source) {
+        // The client's next attempt must see the challenge.
+        let shared = &source.shared;
+        let key = shared.authorization_of(&source.origin, &source.request);
+        shared.registries.authorizations.remove(key);
+        self.is_refused = true;
+    }
+
     pub(super) fn is_done(&self) -> bool {
         self.resume.wanted().is_empty()
     }
@@ -137,7 +146,9 @@ impl Upstream {
         } else {
             source.request_range(wanted.start, wanted.end).await?
         };
-        self.is_refused = matches!(answered, Answered::Refused);
+        if matches!(answered, Answered::Refused) {
+            self.note_refusal(source);
+        }
         match answered {
             Answered::Part(part) => {
                 self.resume.begin(part.first);
@@ -192,9 +203,6 @@ impl Source {
             Ok(last)
                 if !last.was_redirected && last.answer.status() == StatusCode::UNAUTHORIZED =>
             {
-                // The client's next attempt must see the challenge.
-                let key = self.shared.authorization_of(&self.origin, &self.request);
-                self.shared.registries.authorizations.remove(key);
                 Ok(Answered::Refused)
             }
             Ok(last) => {
