@@ -18,6 +18,7 @@ use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Host, Lab, Shape, take_turn};
 use dfnode_tests::servers::origin::{Origin, Request};
 use dfnode_tests::sizes::{full, rounds};
+use dfnode_tracker::Rng;
 
 use self::client::ClientStats;
 use self::trouble::FaultLog;
@@ -91,22 +92,28 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl World<'_> {
-    fn publish(&self, number: u64, bytes: usize) {
-        let content = noise(number, bytes);
-        let origin = lock(&self.origin);
-        let name = format!("file-{number}");
-        origin.publish(&name, &content);
-        let url = origin.url(&name);
-        drop(origin);
-        let digest = sha256(&content);
-        lock(&self.files).push(Published { url, bytes, digest });
-    }
-
     fn note_usage(&self, node: &Node<'_>) {
         let peak = node.usage().peak_rss_bytes;
         let mut most = lock(&self.peak_rss_bytes);
         *most = peak.max(*most);
     }
+}
+
+/// Puts the files of a whole run on the source. During the run, busy processors would take minutes for a large one.
+fn make_files(origin: &Origin, plan: &Plan, seed: u64) -> Vec<Published> {
+    let (mut rng, mut left) = (Rng::new(seed ^ 0xF11E), Vec::new());
+    let make = |number| {
+        if left.is_empty() {
+            left = plan.sizes.to_vec();
+        }
+        let bytes = left.swap_remove(rng.index(left.len()));
+        let (name, content) = (format!("file-{number}"), noise(number, bytes));
+        origin.publish(&name, &content);
+        let (url, digest) = (origin.url(&name), sha256(&content));
+        Published { url, bytes, digest }
+    };
+    let count = time().as_secs() / plan.publish_every.as_secs();
+    (0..count.max(1)).map(make).collect()
 }
 
 fn seed() -> u64 {
@@ -130,6 +137,8 @@ fn whatever_goes_wrong_downloads_stay_correct() {
     eprintln!("DFNODE_CHAOS_SEED={seed}");
     let lab = Lab::new(plan.hosts, Shape::Mbit(100), Shape::Mbit(200));
     let origin = Origin::start(lab.source());
+    let mut files = make_files(&origin, &plan, seed);
+    let later = files.split_off(1);
     let cache = format!("{}M", plan.cache_megabytes);
     let options = [
         "--proxy",
@@ -152,14 +161,13 @@ fn whatever_goes_wrong_downloads_stay_correct() {
         lab: &lab,
         origin: Mutex::new(origin),
         nodes: cluster.into_nodes().into_iter().map(Mutex::new).collect(),
-        files: Mutex::default(),
+        files: Mutex::new(files),
         faults: Mutex::default(),
         peak_rss_bytes: Mutex::default(),
         end: Instant::now() + time(),
     };
-    world.publish(0, 300_000);
     let results: Vec<ClientStats> = thread::scope(|scope| {
-        scope.spawn(|| monkey::publish(&world, &plan, seed));
+        scope.spawn(|| monkey::publish(&world, &plan, later));
         scope.spawn(|| monkey::run(&world, seed));
         let clients: Vec<_> = (0..plan.hosts)
             .map(|index| {

@@ -9,7 +9,7 @@ use dfnode_tests::lab::{Host, Job};
 use dfnode_tracker::Rng;
 
 use super::trouble::Affected;
-use super::{Plan, SMALL_DISK, World, lock};
+use super::{Plan, Published, SMALL_DISK, World, lock};
 
 /// The longest pause between faults.
 const PAUSE: Duration = Duration::from_secs(4);
@@ -22,19 +22,11 @@ const SPLIT: &str = "network split";
 const FULL: &str = "disk full";
 const SILENT: &str = "source off";
 
-/// Publishes new files on the source until the run ends.
-pub(super) fn publish(world: &World<'_>, plan: &Plan, seed: u64) {
-    let mut rng = Rng::new(seed ^ 0xF11E);
-    let mut left = Vec::new();
-    for number in 1.. {
+/// Tells the clients of one further file after each pause.
+pub(super) fn publish(world: &World<'_>, plan: &Plan, files: Vec<Published>) {
+    for file in files {
         thread::sleep(plan.publish_every);
-        if Instant::now() >= world.end {
-            return;
-        }
-        if left.is_empty() {
-            left = plan.sizes.to_vec();
-        }
-        world.publish(number, left.swap_remove(rng.index(left.len())));
+        lock(&world.files).push(file);
     }
 }
 
