@@ -145,12 +145,29 @@ pub(super) fn faults() -> Vec<Fault> {
             "source-cable",
             "the source's cable is out for three seconds",
         )
-        .strikes(|scene| {
-            scene.lab.source().set_link_up(false);
-            thread::sleep(OUTAGE);
-            scene.lab.source().set_link_up(true);
-        })
+        .strikes(unplug_source_keeping_addresses)
         .copies(ONE_COPY + IN_FLIGHT)
         .late(12),
+        Fault::new(
+            "source-address",
+            "the source comes back after three seconds without its IPv6 address",
+        )
+        .strikes(unplug_source)
+        .copies(ONE_COPY + IN_FLIGHT)
+        // The connections are dead without a word. A reader asks again after 15 s of silence.
+        .late(17),
     ]
+}
+
+fn unplug_source_keeping_addresses(scene: &mut Scene<'_>) {
+    let keep = "echo 1 >/proc/sys/net/ipv6/conf/all/keep_addr_on_down";
+    scene.lab.source().configure(keep);
+    unplug_source(scene);
+}
+
+/// By default, the kernel drops a link's IPv6 addresses when it goes down.
+fn unplug_source(scene: &mut Scene<'_>) {
+    scene.lab.source().set_link_up(false);
+    thread::sleep(OUTAGE);
+    scene.lab.source().set_link_up(true);
 }
