@@ -21,8 +21,9 @@
 //! - **Membership** is static, with deaths known after ten seconds, unless `--gossip` or the scenario asks for the real
 //!   one.
 //!
-//! Each signature is verified once for all nodes. With `--sampled K`, the default above 3,000 hosts, a node knows only
-//! 16 ranks and K others, and messages are not encoded; a test shows that this changes nothing.
+//! Each signature is verified once for all nodes. With `--sampled K`, the default above 3,000 hosts, a node outside the
+//! first 16 ranks knows only those and K others, and messages are not encoded; a test shows that this changes the time by
+//! under 1 %, and the control traffic by under a tenth.
 
 mod case;
 mod catalogue;
