@@ -208,7 +208,13 @@ fn any_name_works(store: &Store<'_>, node: &Node<'_>) {
 }
 
 fn long_listings_are_whole(store: &Store<'_>, node: &Node<'_>) {
-    let count = if full() { 10_000 } else { 1050 };
+    // fake-gcs-server takes minutes to accept 10,000 objects. The stand-in for GCS lists that many.
+    let long = if store.kind == Kind::FakeGcs {
+        3000
+    } else {
+        10_000
+    };
+    let count = if full() { long } else { 1050 };
     // ModelScope lists no more than 3,000 entries of one folder, and rclone without a cache reads it anew for each.
     let each = if store.kind == Kind::WebDav {
         100
