@@ -14,11 +14,7 @@
 //!   leases that are worth several connections. If it needs a login, the probe must first show that the read will be
 //!   quick. Otherwise it is divided after at most a second, so that all requests start while tokens are valid.
 //!
-//! A host that finds nothing unleased takes over the second half of the longest lease, if four pieces remain or the
-//! rest would take long. The first reader is not told, and stops when its neighbours have the following blocks, or else
-//! by `LeaseGone`. Nothing is lost if the second fails. Both would read the same blocks of a lease that ends within two
-//! seconds, so such a lease stays whole. Nothing is taken over until some read has run for a second, and in its own
-//! first second a read counts as being as fast as the fastest.
+//! A host that finds nothing unleased [takes over](super::takeovers) the end of a long lease.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -41,15 +37,6 @@ const SHARE_DIVISOR: u32 = 4;
 const LARGE_SHARE: u32 = 16;
 /// Private content is read in order if the probe's connection alone would bring it within this time.
 const TOKEN_TIME: Duration = Duration::from_secs(20);
-/// A lease is split if more than this many pieces remain.
-const SPLIT_PIECES: u32 = 4;
-/// A lease with more than one piece left is also split if its reader would need this long to finish.
-const SPLIT_TIME: Duration = Duration::from_secs(10);
-/// No lease is split that its reader will finish within this time. Such a reader has megabytes of the second half in
-/// its socket before it learns of the other's blocks, and both would read them.
-const MIN_SPLIT_TIME: Duration = Duration::from_secs(2);
-/// How long a read must run before its rate is used to estimate the remaining time.
-const MIN_RATE_WINDOW: Duration = Duration::from_secs(1);
 /// For each second that the source needs to respond, a lease may have this many pieces, up to an equal share. Short
 /// leases would pay that time again and again.
 const PIECES_PER_RESPONSE_SECOND: u64 = 8;
@@ -76,7 +63,7 @@ impl Table {
             return Some(run);
         }
         let Some(first) = first else {
-            let shared = self.leases.take_over(now, meta, known, &outside);
+            let shared = self.split_run(now, meta, known, self.readers_with(to, limits).count());
             let is_free = self.leases.held_by(to) == 0;
             return shared.or_else(|| self.leases.slow_run(now, &outside).filter(|_| is_free));
         };
@@ -89,6 +76,15 @@ impl Table {
         Some(first.0..(first.0..end).find(is_outside).unwrap_or(end))
     }
 
+    /// `to` and the other registrants that share the reading.
+    fn readers_with(&self, to: &PeerId, limits: SourceLimits) -> impl Iterator<Item = &PeerId> {
+        let reads = move |(peer, other): &(&PeerId, &Registrant)| {
+            *peer == to || other.may_read() && other.wants_all() && self.is_reader(peer)
+        };
+        let readers = self.registrants.iter().filter(reads).take(limits.readers);
+        readers.map(|(peer, _)| peer)
+    }
+
     /// The maximum number of pieces in a registrant's next lease, or `None` while the probe's rate is awaited.
     fn share(
         &self,
@@ -98,11 +94,7 @@ impl Table {
         to: &PeerId,
         known: &Registrant,
     ) -> Option<u32> {
-        let reads = |(peer, other): &(&PeerId, &Registrant)| {
-            *peer == to || other.may_read() && other.wants_all() && self.is_reader(peer)
-        };
-        let readers = self.registrants.iter().filter(reads).take(limits.readers);
-        let readers: Vec<&PeerId> = readers.map(|(peer, _)| peer).collect();
+        let readers: Vec<&PeerId> = self.readers_with(to, limits).collect();
         let count = |peers: usize| u32::try_from(peers).unwrap_or(u32::MAX).max(1);
         if readers.len() <= 1 {
             return Some(u32::MAX);
@@ -113,8 +105,7 @@ impl Table {
         let unread = self.leases.unread.len();
         let unread = unread.div_ceil(meta.layout.blocks_per_piece());
         let all = (unread + self.leases.pieces_out(meta)) / count(readers.len());
-        let worth_a_request = self.leases.response_time.as_secs() * PIECES_PER_RESPONSE_SECOND;
-        let worth_a_request = u32::try_from(worth_a_request).unwrap_or(u32::MAX);
+        let worth_a_request = self.leases.pieces_worth_a_request();
         let is_content = meta.is_content(&self.task);
         let pieces = meta.layout.blocks().unwrap_or(0) / meta.layout.blocks_per_piece();
         let is_quick = |piece_time: Duration| piece_time <= TOKEN_TIME / pieces.max(1);
@@ -144,6 +135,12 @@ impl Table {
 }
 
 impl Leases {
+    /// The pieces that make up for the source's response time.
+    pub(super) fn pieces_worth_a_request(&self) -> u32 {
+        let pieces = self.response_time.as_secs() * PIECES_PER_RESPONSE_SECOND;
+        u32::try_from(pieces).unwrap_or(u32::MAX)
+    }
+
     /// The leases that are reading blocks. Empty unless several hosts can share the reading.
     pub(super) fn reads(&self) -> impl Iterator<Item = (u64, &OpenLease)> {
         let can_share = self.can_share();
@@ -232,99 +229,20 @@ impl Leases {
         let (id, out) = wanted.min_by_key(|(_, out)| out.reached())?;
         Some(out.reached()..self.own_end(id, out))
     }
-
-    /// Whether the rest of a lease is worth another request.
-    fn is_worth_splitting(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> bool {
-        let rest = self.own_end(id, out).saturating_sub(out.reached());
-        !out.is_quiet(now)
-            && rest > self.least_distance(now, meta, id, out)
-            && !self.may_end_soon(now, meta, out, rest)
-    }
-
-    /// Whether the `rest` of a lease may take less than [`MIN_SPLIT_TIME`] beyond the response time of another request.
-    ///
-    /// While all reads are new, their rates show only how long a response takes to begin. Later, a new read may yet
-    /// become the fastest.
-    fn may_end_soon(&self, now: Now, meta: &Meta, out: &OpenLease, rest: u32) -> bool {
-        let age = |out: &OpenLease| now.saturating_since(out.granted + self.response_time);
-        let is_new = |out: &OpenLease| age(out) < MIN_RATE_WINDOW;
-        if self.reads().all(|(_, other)| is_new(other)) {
-            return true;
-        }
-        let done = out.reached().saturating_sub(out.run.start).max(1);
-        // A reader with several connections has received bytes beyond its next piece.
-        let received = u32::try_from(out.bytes / u64::from(meta.layout.block_bytes()));
-        let ahead = received.unwrap_or(u32::MAX).saturating_sub(done);
-        let ahead = ahead
-            .saturating_sub(meta.layout.blocks_per_piece())
-            .min(rest);
-        let (done, rest) = (done.saturating_add(ahead), rest - ahead);
-        let at_own_rate = age(out) * rest / done;
-        let at_best_rate = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
-        let at_best_rate = at_best_rate.filter(|_| is_new(out));
-        at_own_rate.min(at_best_rate.unwrap_or(Duration::MAX)) < MIN_SPLIT_TIME + self.response_time
-    }
-
-    /// How many blocks ahead of a lease's reader another host must start when it takes over.
-    fn least_distance(&self, now: Now, meta: &Meta, id: u64, out: &OpenLease) -> u32 {
-        let piece = meta.layout.blocks_per_piece();
-        let rest = self.own_end(id, out).saturating_sub(out.reached());
-        let done = out.reached().saturating_sub(out.run.start);
-        let took = out.running_time(now);
-        // The remaining time is `took * rest / done`. Early estimates are skewed by the response latency.
-        let is_slow = done > 0 && took >= MIN_RATE_WINDOW && took * rest >= SPLIT_TIME * done;
-        if is_slow { piece } else { piece * SPLIT_PIECES }
-    }
-
-    /// Picks blocks from another reader's lease for a host that finds none unread: the second half of the longest
-    /// remainder, or the first part that the host's callers want.
-    ///
-    /// The original reader is not notified. It stops when it reaches blocks that its neighbours have. If the new reader
-    /// delivers nothing, the original one continues and nothing is lost.
-    fn take_over(
-        &self,
-        now: Now,
-        meta: &Meta,
-        known: &Registrant,
-        outside: &BlockSet,
-    ) -> Option<Range<u32>> {
-        let worth = self
-            .reads()
-            .filter(|(id, out)| self.is_worth_splitting(now, meta, *id, out));
-        let is_wanted = |index: &u32| {
-            let block = BlockIndex(*index);
-            !outside.contains(block) && !known.holds().contains(block)
-        };
-        let rests = worth.map(|(id, out)| {
-            let (from, end) = (out.reached(), self.own_end(id, out));
-            if known.wants_all() {
-                let middle = from + (end - from) / 2;
-                let piece = meta.layout.piece_of(BlockIndex(middle));
-                let start = meta.layout.blocks_of(piece).start;
-                (if start > from { start } else { middle }, end)
-            } else {
-                (from + self.least_distance(now, meta, id, out), end)
-            }
-        });
-        let (start, end) = rests.max_by_key(|(start, end)| end - start)?;
-        let first = (start..end).find(is_wanted)?;
-        let last = (first..end).find(|index| outside.contains(BlockIndex(*index)));
-        Some(first..last.unwrap_or(end))
-    }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::ids::{Digest, TaskId};
     use crate::message::{Extent, Lease};
     use crate::meta::SourceHead;
 
-    const NOW: Now = Now::from_micros(60_000_000);
-    const LIMITS: SourceLimits = SourceLimits { readers: 16 };
+    pub(crate) const NOW: Now = Now::from_micros(60_000_000);
+    pub(crate) const LIMITS: SourceLimits = SourceLimits { readers: 16 };
 
     /// A table for a layer of size `bytes` that all hosts want. The first host has read the first piece.
-    fn of_layer(bytes: u64, hosts: u8, is_named: bool) -> (Table, Meta, Vec<PeerId>) {
+    pub(crate) fn of_layer(bytes: u64, hosts: u8, is_named: bool) -> (Table, Meta, Vec<PeerId>) {
         let digest = Digest::Sha256([1; 32]);
         let task = if is_named {
             TaskId::of_digest(&digest)
@@ -424,21 +342,6 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_have_arrived_are_not_taken_over() {
-        let (mut table, meta, hosts) = of_layer(64 << 20, 2, true);
-        let extent = Extent::Blocks {
-            meta: meta.clone(),
-            run: 0..meta.layout.blocks().expect("a length"),
-        };
-        let (lease, now) = (Lease { id: 1, extent }, NOW + Duration::from_secs(2));
-        table.leases.insert_lease(NOW, hosts[0], lease, 1);
-        table.leases.touch_all(now);
-        assert!(table.next_run(now, LIMITS, &meta, &hosts[1]).is_some());
-        table.leases.out.get_mut(&1).expect("the lease").bytes = 48 << 20;
-        assert_eq!(table.next_run(now, LIMITS, &meta, &hosts[1]), None);
-    }
-
-    #[test]
     fn leases_are_short_while_a_crowd_registers() {
         let (mut table, meta, hosts) = of_layer(100_000_000, 2, false);
         let piece = meta.layout.blocks_per_piece();
@@ -455,46 +358,6 @@ mod tests {
         assert_eq!(later, Some(piece..3 * piece));
         table.leases.end(NOW, 1);
         assert_eq!(next(&table), Some(piece..3 * piece));
-    }
-
-    /// The eighth of a 64 MiB file at which another host takes over, if it does.
-    ///
-    /// Each lease is given as its age in milliseconds, its eighths, and how many of them it has read.
-    fn split_of(leases: &[(u64, Range<u32>, u32)], fastest: Option<Duration>) -> Option<u32> {
-        let (mut table, meta, hosts) = of_layer(64 << 20, 3, true);
-        let eighth = 2 * meta.layout.blocks_per_piece();
-        let now = NOW + Duration::from_secs(10);
-        for ((id, host), (age, eighths, done)) in (1..).zip(&hosts).zip(leases) {
-            let run = eighths.start * eighth..eighths.end * eighth;
-            let read_to = run.start + done * eighth;
-            let meta = meta.clone();
-            let extent = Extent::Blocks { meta, run };
-            let granted = NOW + Duration::from_millis(10_000 - age);
-            let lease = Lease { id, extent };
-            table.leases.insert_lease(granted, *host, lease, read_to);
-        }
-        table.leases.touch_all(now);
-        table.leases.fastest = fastest;
-        let run = table.next_run(now, LIMITS, &meta, &hosts[2])?;
-        Some(run.start / eighth)
-    }
-
-    #[test]
-    fn a_lease_that_ends_soon_is_not_split() {
-        assert_eq!(split_of(&[(1500, 0..8, 4)], None), None);
-        assert_eq!(split_of(&[(2500, 0..8, 4)], None), Some(6));
-    }
-
-    #[test]
-    fn a_new_lease_is_split_only_beside_an_older_slow_one() {
-        let [fast, slow] = [5, 500].map(|millis| Some(Duration::from_millis(millis)));
-        for fastest in [None, fast, slow] {
-            assert_eq!(split_of(&[(900, 0..8, 0)], fastest), None);
-            assert_eq!(split_of(&[(1000, 0..8, 0)], fastest), Some(4));
-        }
-        let both = [(1000, 0..2, 1), (100, 2..8, 0)];
-        assert_eq!(split_of(&both, slow), Some(5));
-        assert_eq!(split_of(&both, fast), None, "it may catch up");
     }
 
     #[test]

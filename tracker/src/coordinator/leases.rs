@@ -8,6 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::failure_streak::FailureStreak;
 use super::registrants::Registrant;
+use super::slow_readers::Rates;
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
 use crate::meta::{Meta, SourceFailure};
@@ -152,6 +153,7 @@ pub(super) struct Leases {
     pub(super) last_block_at: Option<Now>,
     /// How long the fastest read took for a fixed number of bytes: see `slow_readers`.
     pub(super) fastest: Option<Duration>,
+    pub(super) rates: Rates,
     /// How long the probe took to read the first piece.
     pub(super) first_piece_time: Option<Duration>,
     /// How long the source took to respond to the last probe or validation, in whole seconds.
@@ -176,6 +178,7 @@ impl Leases {
             fresh: BlockSet::new(),
             last_block_at: None,
             fastest: None,
+            rates: Rates::default(),
             first_piece_time: None,
             response_time: Duration::ZERO,
             stretch: Stretch::CALM,
@@ -314,6 +317,7 @@ impl Leases {
         self.knowledge = Knowledge::default();
         self.last_block_at = None;
         (self.fastest, self.first_piece_time) = (None, None);
+        self.rates = Rates::default();
         self.out.retain(|_, out| out.ended.is_none());
     }
 

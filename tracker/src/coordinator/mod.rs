@@ -24,6 +24,7 @@ mod succession;
 mod supply;
 mod table;
 mod tables;
+mod takeovers;
 mod turns;
 mod validations;
 mod zones;

@@ -1,7 +1,10 @@
 //! Detects readers that are much slower than others, so that a second host can read the rest of their lease.
 //!
-//! Otherwise one host with a bad connection would delay every host that waits for its last piece.
+//! Otherwise one host with a bad connection would delay every host that waits for its last piece. A read is compared with
+//! the median of the others, which is what a helper can expect. On a full link, the fastest one was only lucky or early, so
+//! it counts only if much time is at stake.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -13,17 +16,44 @@ use crate::ids::BlockIndex;
 
 /// A read counts as slow only after this long, and only if it would finish this much later than another host.
 const SLOW_AFTER: Duration = Duration::from_secs(3);
-/// Hosts share a source's link unevenly: only a read that needs this many times as long as the fastest one is slow.
+/// Compared with the fastest read alone, it must finish this much later.
+const MARGIN_OF_FASTEST: Duration = Duration::from_secs(10);
+/// Hosts share a source's link unevenly: only a read that needs this many times as long as the others is slow.
 const TIMES_SLOWER: u32 = 3;
 /// Maximum number of hosts that read the same blocks.
 const MAX_SLOW_READERS: usize = 3;
-/// A read's rate is measured once it has delivered this many bytes.
+/// A read's rate is measured once it has delivered this many bytes. It counts towards the median after this time too.
 const RATED_BYTES: u64 = 1 << 20;
+const RATED_TIME: Duration = Duration::from_secs(1);
+/// The median covers this many of the latest reads.
+const MAX_RATES: usize = 16;
 
 /// The time to read `bytes` at a rate of `done` bytes per `took`.
 fn time_for(bytes: u64, done: u64, took: Duration) -> Duration {
     let micros = took.as_micros() * u128::from(bytes) / u128::from(done.max(1));
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
+}
+
+/// The bytes per second of the latest reads, by their leases.
+#[derive(Debug, Default)]
+pub(super) struct Rates(VecDeque<(u64, u64)>);
+
+impl Rates {
+    fn note(&mut self, id: u64, bytes: u64, took: Duration) {
+        self.0.retain(|(other, _)| *other != id);
+        self.0.truncate(MAX_RATES - 1);
+        let rate = u128::from(bytes) * 1_000_000 / took.as_micros().max(1);
+        self.0.push_front((id, rate.try_into().unwrap_or(u64::MAX)));
+    }
+
+    /// How long `bytes` take at the median rate of the reads other than `id`.
+    fn time_of_others(&self, id: u64, bytes: u64) -> Option<Duration> {
+        let others = self.0.iter().filter(|(other, _)| *other != id);
+        let mut rates: Vec<u64> = others.map(|(_, rate)| *rate).collect();
+        rates.sort_unstable();
+        let median = rates.get(rates.len() / 2)?;
+        Some(time_for(bytes, *median, Duration::from_secs(1)))
+    }
 }
 
 impl OpenLease {
@@ -34,15 +64,20 @@ impl OpenLease {
 }
 
 impl Leases {
-    /// Updates the fastest observed read rate.
+    /// Records the rate of a read that has reported.
     pub(super) fn note_rate(&mut self, now: Now, id: u64) {
-        let rated = |out: &&OpenLease| out.rated_bytes() >= RATED_BYTES;
-        let Some(out) = self.out.get(&id).filter(rated) else {
+        let is_flowing = |out: &&OpenLease| out.ended.is_none() && out.rated_bytes() > 0;
+        let Some(out) = self.out.get(&id).filter(is_flowing) else {
             return;
         };
-        let took = now.saturating_since(out.began);
-        let took = time_for(RATED_BYTES, out.rated_bytes(), took);
-        self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
+        let (bytes, took) = (out.rated_bytes(), out.running_time(now));
+        if bytes >= RATED_BYTES || took >= RATED_TIME {
+            self.rates.note(id, bytes, took);
+        }
+        if bytes >= RATED_BYTES {
+            let took = time_for(RATED_BYTES, bytes, took);
+            self.fastest = Some(self.fastest.map_or(took, |fastest| fastest.min(took)));
+        }
     }
 
     /// How long the fastest read would take for `bytes`.
@@ -60,16 +95,22 @@ impl Leases {
             .layout
             .range_of_run(&(out.reached()..self.own_end(id, out)));
         let rest = rest.end - rest.start;
-        let Some(others_need) = self.least_time(rest) else {
+        let Some(least) = self.least_time(rest) else {
             return false;
         };
-        let limit = others_need
-            .saturating_mul(TIMES_SLOWER)
-            .saturating_add(SLOW_AFTER + self.response_time + self.stretch.slack());
+        let needs = time_for(rest, out.rated_bytes(), took);
+        let exceeds = |others_need: Duration, margin: Duration| {
+            let margin = margin + self.response_time + self.stretch.slack();
+            needs
+                >= others_need
+                    .saturating_mul(TIMES_SLOWER)
+                    .saturating_add(margin)
+        };
+        let usual = || self.rates.time_of_others(id, rest).unwrap_or(least);
         rest > 0
             && out.bytes > 0
             && took >= SLOW_AFTER + self.stretch.slack()
-            && time_for(rest, out.rated_bytes(), took) >= limit
+            && (exceeds(least, MARGIN_OF_FASTEST) || exceeds(usual(), SLOW_AFTER))
     }
 
     /// Whether a lease was granted so recently to help a slow reader that it may still be behind.
@@ -99,5 +140,39 @@ impl Leases {
         let wanted = slow.filter(|(_, out)| !outside.contains(BlockIndex(out.reached())));
         let (id, out) = wanted.min_by_key(|(_, out)| out.reached())?;
         Some(out.reached()..self.own_end(id, out))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::extents::tests::{NOW, of_layer};
+    use crate::message::{Extent, Lease};
+
+    /// Whether the first of some reads of a piece is slow, after each has brought so many KiB in so many milliseconds.
+    fn is_first_slow(reads: &[(u64, u64)]) -> bool {
+        let (mut table, meta, hosts) = of_layer(64 << 20, 8, false);
+        let (leases, piece) = (&mut table.leases, meta.layout.blocks_per_piece());
+        for ((index, host), (kib, millis)) in (0..).zip(hosts).zip(reads) {
+            let (meta, run) = (meta.clone(), index * piece..(index + 1) * piece);
+            let (id, extent) = (index.into(), Extent::Blocks { meta, run });
+            leases.insert_lease(NOW, host, Lease { id, extent }, index * piece);
+            leases.out.get_mut(&id).expect("the lease").bytes = kib << 10;
+            leases.note_rate(NOW + Duration::from_millis(*millis), id);
+        }
+        leases.is_slow(NOW + Duration::from_millis(reads[0].1), 0, &leases.out[&0])
+    }
+
+    #[test]
+    fn one_lucky_read_does_not_make_the_others_slow() {
+        let (slow, fast) = ((1500, 3000), (4096, 1000));
+        assert!(is_first_slow(&[slow, fast, fast, fast]));
+        assert!(!is_first_slow(&[slow, fast, slow, slow]));
+    }
+
+    #[test]
+    fn a_slow_majority_is_helped_if_much_time_is_at_stake() {
+        let slow = (600, 6000);
+        assert!(is_first_slow(&[slow, slow, slow, (4096, 4000)]));
     }
 }

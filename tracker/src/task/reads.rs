@@ -15,7 +15,7 @@ use crate::priority::Class;
 use crate::reads::{Purpose, Read, Unsigned};
 
 /// While other hosts want the file, a read requests ahead the rest of its lease divided by this, but at least a piece.
-/// Two hosts can then each take over half of the rest, one after the other, without reaching requested bytes.
+/// Other hosts can then take over three quarters of the rest without reaching requested bytes.
 const READ_AHEAD_DIVISOR: u32 = 4;
 /// No read requests more blocks ahead, which bounds the search for blocks that another host has taken over.
 const MAX_READ_AHEAD_BLOCKS: u32 = 512;

@@ -102,10 +102,10 @@ fn with_a_latecomer() -> Cluster {
 }
 
 #[test]
-fn a_latecomer_takes_over_the_second_half() {
+fn a_latecomer_takes_over_the_last_quarter() {
     let cluster = with_a_latecomer();
-    // The middle of 16 to 382 lies in the piece that begins at 192.
-    let expected = [(0, 0..0), (0, PIECE..BLOCKS), (1, 192..BLOCKS)];
+    // The last quarter of 16 to 382 begins in the piece at 288.
+    let expected = [(0, 0..0), (0, PIECE..BLOCKS), (1, 288..BLOCKS)];
     assert_eq!(runs(&cluster), expected);
 }
 
@@ -160,19 +160,19 @@ fn a_late_refusal_is_reported_with_its_status() {
 fn a_reader_stops_where_another_took_over() {
     let mut cluster = with_a_latecomer();
     cluster.head(1);
-    bring(&mut cluster, 2, 192..BLOCKS);
+    bring(&mut cluster, 2, 288..BLOCKS);
     end(&mut cluster, 2);
     let lease = cluster.reads()[1].2.id;
-    bring(&mut cluster, 1, PIECE..191);
+    bring(&mut cluster, 1, PIECE..287);
     let limit = |cluster: &Cluster| cluster.nodes[0].read_ahead_limit(&task(), lease);
     assert!(!cluster.is_stopped(0, lease));
-    assert_eq!(limit(&cluster), 192 * 256 * 1024);
-    bring(&mut cluster, 1, 191..192);
+    assert_eq!(limit(&cluster), 288 * 256 * 1024);
+    bring(&mut cluster, 1, 287..288);
     assert!(cluster.is_stopped(0, lease));
     assert_eq!(limit(&cluster), 0, "a stopped read requests nothing more");
     cluster.pass(Duration::from_secs(1));
     let later = &runs(&cluster)[3..];
-    let is_new = |(_, run): &(usize, std::ops::Range<u32>)| run.end <= 192;
+    let is_new = |(_, run): &(usize, std::ops::Range<u32>)| run.end <= 288;
     assert!(later.iter().all(is_new), "read twice: {later:?}");
 }
 
