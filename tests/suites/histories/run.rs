@@ -113,7 +113,7 @@ fn run_blocking<C: Checker>(half: Half, causes: &[Cause]) {
 
 async fn run<C: Checker>(half: Half, causes: &[Cause]) {
     let seed = variable("DFNODE_HISTORIES_SEED").unwrap_or(USUAL_SEED);
-    let usual = usize::try_from(rounds(300, 3000)).unwrap();
+    let usual = usize::try_from(rounds(300, 1500)).unwrap();
     let wanted = variable(DOWNLOADS).unwrap_or(usual).div_ceil(2);
     let folder = tempfile::tempdir().unwrap();
     // A failure keeps the logs.

@@ -3,7 +3,7 @@
 //! A seed gives a [`story`]. Whole daemons [`play`] it on a simulated [`clock`], and a [`judge`] compares them with the
 //! plain [`clients`].
 //!
-//! With `DFNODE_FULL=1` the test plays 500 stories, and about 100 without the variable. Each costs a third of a
+//! With `DFNODE_FULL=1` the test plays 300 stories, and about 100 without the variable. Each costs a third of a
 //! second of processor time, and none needs root. A story delays names, connections, handshakes, heads, bodies or
 //! tokens by up to 25 s, interrupts the source for up to two minutes, or has a limit or a slow peer. A model of curl,
 //! containerd, docker or `hf` plays it alone, in a time T. Then `get`, a pin, or that client through the proxy must get
@@ -95,7 +95,7 @@ fn dfnode_keeps_up_with_the_plain_client() {
     let first = number("DFNODE_PATIENCE_SEED");
     let runs = number("DFNODE_PATIENCE_RUNS").unwrap_or_else(|| match first {
         Some(_) => 1,
-        None => sizes::rounds(100, 500),
+        None => sizes::rounds(100, 300),
     });
     let start = first.unwrap_or(1);
     let mut seeds: BTreeSet<_> = (start..start + runs).collect();

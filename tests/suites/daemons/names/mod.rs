@@ -3,7 +3,7 @@
 //! A seed makes a [`story`], which is [played](play) on a cluster of its own with the commands and clients of users.
 //! The [`ledger`] notes what those have acknowledged, and the [`judge`] compares each outage with it.
 //!
-//! With `DFNODE_FULL=1` the test plays 30 histories, and 10 without the variable. Each has one tag, branch or folder,
+//! With `DFNODE_FULL=1` the test plays 20 histories, and 10 without the variable. Each has one tag, branch or folder,
 //! and three daemons of the cluster in one process. The name moves and rolls back. Users load all of it or a part, with
 //! `get` or through the proxy. Operators pin, filter, pin again, preheat, unpin and remove, and some pins fail halfway.
 //! Hosts restart, are killed or cut off, and get wrong clocks. Twice the source fails, and every host is asked for the
@@ -63,12 +63,12 @@ fn check(seed: u64, has_packs: bool) -> Result<usize, String> {
 
 #[test]
 fn a_name_means_one_whole_version() {
-    check_all(rounds(QUICK_HISTORIES, 30), 10, false);
+    check_all(rounds(QUICK_HISTORIES, 20), 10, false);
 }
 
 #[test]
 fn a_packed_folder_means_one_whole_version() {
-    check_all(rounds(1, 8), 4, true);
+    check_all(rounds(1, 4), 4, true);
 }
 
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]

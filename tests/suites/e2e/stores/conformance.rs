@@ -208,11 +208,11 @@ fn any_name_works(store: &Store<'_>, node: &Node<'_>) {
 }
 
 fn long_listings_are_whole(store: &Store<'_>, node: &Node<'_>) {
-    // fake-gcs-server takes minutes to accept 10,000 objects. The stand-in for GCS lists that many.
-    let long = if store.kind == Kind::FakeGcs {
-        3000
+    // A page of Azure's listing has 5,000 entries, and one of the others at most 3,000.
+    let long = if store.kind == Kind::Azurite {
+        5100
     } else {
-        10_000
+        3100
     };
     let count = if full() { long } else { 1050 };
     // ModelScope lists no more than 3,000 entries of one folder, and rclone without a cache reads it anew for each.

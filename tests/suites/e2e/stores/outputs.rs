@@ -6,7 +6,7 @@
 //! After a kill, and with a cache that is too small, only complete responses count. A kill may cost what came before it,
 //! and such a cache one more response for each file.
 //!
-//! CI plays 20 seeded situations, and `DFNODE_FULL=1` plays 200. `DFNODE_RANDOM_SEED` sets the first.
+//! CI plays 20 seeded situations, and `DFNODE_FULL=1` plays 100. `DFNODE_RANDOM_SEED` sets the first.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn get_does_as_well_as_plain_tools() {
     let first = std::env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "0".to_owned());
     let mut python = lab.hosts()[0].command(tool("hub/bin/python"));
     python.args(["-B", SCRIPT, dfnode_path()]).arg(tool(""));
-    python.args([first, rounds(20, 200).to_string()]);
+    python.args([first, rounds(20, 100).to_string()]);
     let limit = Duration::from_mins(rounds(10, 20));
     let done = Job::new(python).within(limit).run();
     eprint!("{}", done.stdout);

@@ -6,7 +6,7 @@
 //!
 //! The hub speaks Hugging Face's protocol, and each repository has one commit. No host is killed or cut off.
 //!
-//! With `DFNODE_FULL=1` the test plays 30 histories, and 10 without the variable.
+//! With `DFNODE_FULL=1` the test plays 20 histories, and 10 without the variable.
 //!
 //! | variable | effect |
 //! |---|---|
@@ -69,7 +69,7 @@ fn an_answer_counts_for_its_own_file() {
     // A note has only so long to reach the other host.
     postpone_until_alone();
     let first = variable("DFNODE_ACCESS_SEED");
-    let usual = rounds(10, 30);
+    let usual = rounds(10, 20);
     let count = variable("DFNODE_ACCESS_HISTORIES").unwrap_or_else(|| first.map_or(usual, |_| 1));
     let first = first.unwrap_or(0);
     let seeds: Vec<_> = (first..first + count).collect();

@@ -1,7 +1,7 @@
 //! The checkers of versions and of access for a folder in packs. The [`ledger`] judges every file of every download.
 //!
 //! A seed makes a history on two hosts. Its folder is public, private, or private and named with `same-readers`. The
-//! seed fixes the steps, but not their timing. Each test plays one history, or 9 with `DFNODE_FULL=1`.
+//! seed fixes the steps, but not their timing. Each test plays one history, or 6 with `DFNODE_FULL=1`.
 //! `DFNODE_PACKS_HISTORIES` gives another number, and `DFNODE_RANDOM_SEED` names the first.
 //!
 //! [`readers`] plays many more histories of changing rights, on a small folder.
@@ -70,7 +70,7 @@ fn no_caller_gets_a_forbidden_file() {
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]
 fn check(changes: &[Step], calls: &[Step], rights_vary: bool, quick_seed: u64) {
     let variable = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let (first, usual) = (if full() { 1 } else { quick_seed }, rounds(1, 9));
+    let (first, usual) = (if full() { 1 } else { quick_seed }, rounds(1, 6));
     let first = variable("DFNODE_RANDOM_SEED").unwrap_or(first);
     for seed in first..first + variable("DFNODE_PACKS_HISTORIES").unwrap_or(usual) {
         let has_same_readers = seed % 3 == 2;

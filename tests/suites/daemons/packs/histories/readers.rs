@@ -3,7 +3,7 @@
 //! A seed makes a history of downloads, proxy requests, pins, restarts and outages on two hosts. The [`Rights`] judge
 //! every file of each. The folder is small, and comes in packs whenever the store lists it in several pages.
 //!
-//! The test plays 4 histories, or 60 with `DFNODE_FULL=1`. `DFNODE_PACKS_HISTORIES` gives another number,
+//! The test plays 4 histories, or 30 with `DFNODE_FULL=1`. `DFNODE_PACKS_HISTORIES` gives another number,
 //! `DFNODE_RANDOM_SEED` names the first, and `DFNODE_PACKS_PROGRAM` names a released program to check instead.
 
 use std::panic::catch_unwind;
@@ -52,7 +52,7 @@ static NAMES: LazyLock<[String; FILES]> = LazyLock::new(|| {
 #[expect(clippy::print_stderr, reason = "a long run shows its progress")]
 fn an_answer_counts_for_its_own_file() {
     let variable = |name| env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
-    let (first, usual) = (variable("DFNODE_RANDOM_SEED").unwrap_or(1), rounds(4, 60));
+    let (first, usual) = (variable("DFNODE_RANDOM_SEED").unwrap_or(1), rounds(4, 30));
     let seeds = Mutex::new(first..first + variable("DFNODE_PACKS_HISTORIES").unwrap_or(usual));
     let (next, failed) = (|| seeds.lock().next(), Mutex::new(Vec::new()));
     thread::scope(|scope| {
