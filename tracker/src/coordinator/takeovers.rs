@@ -43,8 +43,9 @@ fn safe_pieces(now: Now, meta: &Meta, out: &OpenLease) -> u32 {
 }
 
 impl Table {
-    /// Picks blocks from another reader's lease for `known`, which is one of so many `readers`: the end of the longest
-    /// remainder, or the first part that its callers want.
+    /// Picks blocks from the longest remainder of a lease for `known`, which is one of so many `readers`.
+    ///
+    /// If its callers want all of that, as a file or as ranges, it takes the end. Otherwise it takes their first part.
     pub(super) fn split_run(
         &self,
         now: Now,
@@ -65,7 +66,7 @@ impl Table {
             rest.start + leases.least_distance(now, meta, id, out),
             rest.end,
         );
-        if known.wants_all() {
+        if !rest.clone().any(|index| is_outside(&index)) {
             // After a handover, a lease covers again what others have read of it.
             end = (start..end).rfind(is_wanted)? + 1;
             start = self.start_of_share(
@@ -160,6 +161,7 @@ mod tests {
     use crate::blocks::BlockSet;
     use crate::coordinator::extents::tests::{LIMITS, NOW, of_layer};
     use crate::message::{Extent, Lease};
+    use crate::scope::Scope;
 
     #[test]
     fn parts_that_have_arrived_are_not_taken_over() {
@@ -247,6 +249,32 @@ mod tests {
     fn late_hosts_take_short_shares_from_the_end() {
         assert_eq!(late_shares(true, 100), [87..100, 76..87, 66..76]);
         assert_eq!(late_shares(true, 80)[0], 70..80, "it has the rest");
+    }
+
+    /// The pieces that a host takes from a lease of 40 pieces, if its callers want only those of `parts`.
+    fn share_of_parts(parts: &[(u64, u64)]) -> Range<u32> {
+        let (mut table, mut meta, hosts) = of_layer(200 << 20, 2, true);
+        meta.public = true;
+        let (piece, now) = (meta.layout.blocks_per_piece(), NOW + Duration::from_secs(2));
+        let extent = Extent::Blocks {
+            meta: meta.clone(),
+            run: 0..40 * piece,
+        };
+        let lease = Lease { id: 1, extent };
+        table.leases.insert_lease(NOW, hosts[0], lease, 0);
+        table.leases.touch_all(now);
+        let bytes = |(first, end): &(u64, u64)| (first << 22, Some((end << 22) - 1));
+        let scope = Scope::of(parts.iter().map(bytes).collect());
+        table.registrants.note(&hosts[1], Default::default(), scope);
+        let run = table.next_run(now, LIMITS, &meta, &hosts[1]);
+        run.map(|run| run.start / piece..run.end / piece)
+            .expect("a run")
+    }
+
+    #[test]
+    fn consecutive_ranges_are_shared_like_a_file() {
+        assert_eq!(share_of_parts(&[(0, 20), (20, 40)]), 30..40);
+        assert_eq!(share_of_parts(&[(15, 20), (30, 40)]), 15..20);
     }
 
     #[test]
