@@ -271,7 +271,7 @@ fn is_gone_and_back(browser: &Browser<'_>, node: &mut Node<'_>) {
 }
 
 fn when_large(browser: &Browser<'_>) {
-    let hosts = large::HOSTS;
+    let hosts = large::hosts();
     visit(browser, "Hosts", &format!("1 to 50 of {hosts} hosts"));
     look(browser, "large-hosts");
     browser.click("main", "Next page");
