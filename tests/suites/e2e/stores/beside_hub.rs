@@ -1,8 +1,8 @@
 //! dfnode beside `huggingface_hub`. The scripts in `beside_hub/` run a hub, nodes and clients on one host's loopback.
 //!
-//! One test compares `/hf` and `get --hub-cache` with `huggingface_hub` 0.36 and the current version, on 300 random
+//! One test compares `/hf` and `get --hub-cache` with `huggingface_hub` 0.36 and the current version, on 1,000 random
 //! repositories and behaviours of the hub. Each repository has its seed in its name, and `DFNODE_RANDOM_SEED` sets the
-//! first. Another counts the hub's requests for a model of 2 GB on four nodes, and needs 16 GB of disk. The third meets
+//! first. Another counts the hub's requests for a model of 800 MB on four nodes, and needs 7 GB of disk. The third meets
 //! a rate limit of five minutes at each step of a download. Without `DFNODE_FULL=1` they have 100 inputs, 12 MB and
 //! 9 s.
 
@@ -38,13 +38,13 @@ fn run(script: &str, arguments: &[&str]) {
 #[test]
 fn random_repositories_give_the_same_outcomes() {
     let first = std::env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "0".to_owned());
-    run("compare_hub", &[&first, &rounds(100, 300).to_string()]);
+    run("compare_hub", &[&first, &rounds(100, 1000).to_string()]);
 }
 
 #[test]
 fn four_hosts_cost_the_hub_few_requests() {
     if full() {
-        run("count_requests", &["500,500,500,500", "range", "any"]);
+        run("count_requests", &["200,200,200,200", "range", "any"]);
     } else {
         run("count_requests", &["9,1,1,1", "range"]);
     }

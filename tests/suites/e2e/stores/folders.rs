@@ -32,7 +32,7 @@ fn run_python(code: &str, arguments: &str) {
 fn random_trees_arrive_whole_or_fail() {
     if has_programs(&["nginx", "apache2", "caddy"]) {
         let seed = env::var("DFNODE_RANDOM_SEED").unwrap_or_else(|_| "1".to_owned());
-        let (rclone, count) = (tool("conda/bin/rclone"), rounds(100, 300));
+        let (rclone, count) = (tool("conda/bin/rclone"), rounds(100, 1000));
         run_python(
             include_str!("random_trees.py"),
             &format!("{} {seed} {count}", rclone.display()),
