@@ -61,7 +61,7 @@ pub struct ReadRequest {
     pub(crate) first_response: Option<FirstResponse>,
     pub(crate) supply: Option<Supply>,
     pub(crate) pack: Option<Arc<Pack>>,
-    pub(crate) read_ahead_limit: Option<Arc<AtomicU64>>,
+    read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
     pub(crate) from_parent: Option<Arc<AtomicU64>>,
     pub(crate) expected: Option<Arc<Expected>>,
@@ -288,6 +288,12 @@ impl ReadRequest {
             return 1;
         }
         self.probe.end.min(PROBE_BYTES)
+    }
+
+    /// The tracker's limit, if other hosts want the file.
+    pub(crate) fn read_ahead_limit(&self) -> Option<u64> {
+        let limit = self.read_ahead_limit.as_ref()?.load(Ordering::Relaxed);
+        (limit < u64::MAX).then_some(limit)
     }
 
     /// The bytes to read of an extent that covers `range`.

@@ -92,7 +92,7 @@ impl Plan<'_> {
         if !shape.is_wide() && self.is_short() || self.range.end - from < bytes + bytes / 2 {
             bytes = self.range.end - from;
         }
-        let is_shared = self.read_ahead_limit().is_some()
+        let is_shared = self.request.read_ahead_limit().is_some()
             && !self.keeps_rest_open()
             && (!is_web || shape.is_wide())
             && self.range.end - self.range.start > MAX_SHARED_BYTES;

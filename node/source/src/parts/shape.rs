@@ -3,7 +3,6 @@
 //! Another host may take over the end of the range. Beside other hosts, parts therefore end at the tracker's read-ahead
 //! limit.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use dfnode_base::limits::Limiter;
@@ -79,16 +78,11 @@ impl Plan<'_> {
         self.request.what.limits.iter().any(Limiter::is_exhausted)
     }
 
-    /// The tracker's limit, if other hosts want the file.
-    pub(super) fn read_ahead_limit(&self) -> Option<u64> {
-        let limit = self.request.read_ahead_limit.as_ref()?.load(Relaxed);
-        (limit < u64::MAX).then_some(limit)
-    }
-
     /// Whether some response should reach to the end. Several hosts need later requests anyway, and a cut on a link
     /// that they fill would waste bytes, so they do this only for credentials.
     pub(super) fn keeps_rest_open(&self) -> bool {
-        is_web(&self.request.what.url) && (self.has_secrets || self.read_ahead_limit().is_none())
+        is_web(&self.request.what.url)
+            && (self.has_secrets || self.request.read_ahead_limit().is_none())
     }
 
     /// Whether the range is too short for a trial.
@@ -114,7 +108,7 @@ impl Plan<'_> {
             limit: self
                 .range
                 .end
-                .min(self.read_ahead_limit().unwrap_or(u64::MAX)),
+                .min(self.request.read_ahead_limit().unwrap_or(u64::MAX)),
             window: 0,
             part_bytes: 0,
         };

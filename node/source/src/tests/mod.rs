@@ -188,7 +188,7 @@ fn source() -> Source {
     .unwrap()
 }
 
-fn request(url: Url, extent: Extent) -> SourceRequest {
+pub(crate) fn request(url: Url, extent: Extent) -> SourceRequest {
     SourceRequest {
         url,
         headers: Vec::new(),
@@ -225,7 +225,7 @@ fn content(length: usize) -> Vec<u8> {
         .collect()
 }
 
-fn meta(length: u64, etag: &str, ranges: bool) -> Meta {
+pub(crate) fn meta(length: u64, etag: &str, ranges: bool) -> Meta {
     let validators = dfnode_tracker::Validators {
         etag: Some(etag.to_owned()),
         last_modified: None,
