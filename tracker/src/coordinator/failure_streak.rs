@@ -15,15 +15,15 @@ const FAILURES_TTL: Duration = Duration::from_mins(2);
 /// Consecutive failures since the last complete block.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FailureStreak {
-    /// Failures since the last byte.
+    /// Failures since the last new byte.
     count: u32,
     /// Failures since the last complete block.
     since_block: u32,
-    /// When the last byte arrived, or else when the first failed read started.
+    /// When the last new byte arrived, or else when the first failed read started.
     since: Option<Now>,
     last: Option<Now>,
-    /// The byte count of the last read that received any.
-    last_bytes: u64,
+    /// The most bytes that a read has received of an unfinished block.
+    furthest: u64,
     /// Failures that were permanent for their reader.
     pub(super) finals: u32,
 }
@@ -41,16 +41,15 @@ impl FailureStreak {
         self.last = Some(now);
     }
 
-    /// Records that a read has received `bytes` so far, even if less than a block.
+    /// Records that a read has received `bytes` of an unfinished block.
     ///
-    /// If a source always breaks off at one offset, each further host receives the same bytes again. They do not extend
-    /// the retry time.
-    pub(super) const fn note_bytes(&mut self, bytes: u64) {
-        self.count = 0;
-        if bytes != self.last_bytes {
-            self.since = None;
+    /// A host that `resumes` after its own failure goes on at its next byte. Any other begins the block anew, and so
+    /// receives the same bytes again if the source always breaks off at one offset. Those do not extend the retries.
+    pub(super) fn note_bytes(&mut self, bytes: u64, resumes: bool) {
+        if resumes || bytes > self.furthest {
+            (self.count, self.since) = (0, None);
         }
-        self.last_bytes = bytes;
+        self.furthest = self.furthest.max(bytes);
     }
 
     pub(super) fn backoff(&self) -> Duration {
@@ -75,15 +74,22 @@ mod tests {
     #[test]
     fn only_new_bytes_extend_the_retry_time() {
         let at = |second: u64| Now::from_micros(second * 1_000_000);
-        for (bytes, is_over) in [(100, true), (200, false)] {
+        for (reports, resumes, is_over) in [
+            (&[100][..], false, true),
+            (&[40, 100], false, true),
+            (&[40, 200], false, false),
+            (&[40], true, false),
+        ] {
             let mut streak = FailureStreak::default();
-            streak.note_bytes(100);
-            streak.add(at(0), at(0));
-            streak.note_bytes(bytes);
-            for second in 14..19 {
-                assert!(!streak.is_over(at(second), MIN_RETRY_TIME));
+            streak.note_bytes(100, false);
+            for second in 0..4 {
                 streak.add(at(second), at(second));
             }
+            assert!(!streak.is_over(at(18), MIN_RETRY_TIME));
+            for bytes in reports {
+                streak.note_bytes(*bytes, resumes);
+            }
+            streak.add(at(19), at(19));
             assert_eq!(streak.is_over(at(19), MIN_RETRY_TIME), is_over);
         }
     }

@@ -4,8 +4,8 @@
 //!
 //! A read resumes at the next byte after a disconnect. After ten seconds of silence, plus the time that the probe
 //! waited, a second host reads the same blocks, and after 90 s more a third. The first to receive data continues. A
-//! task fails after five minutes without a byte, or five failures with no byte between them. Five retries take only
-//! 3.75 s, so a source that has served the file gets 15 s.
+//! task fails after five minutes without a byte, or five failures with no new byte between them. Five retries take
+//! only 3.75 s, so a source that has served the file gets 15 s.
 //!
 //! A node that finds no way to the source marks its failure as a *gap*, by the end of its text. A node whose callers
 //! have got a block within the last five minutes ignores the coordinator's word of such a failure, and registers again.

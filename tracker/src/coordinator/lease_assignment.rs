@@ -249,33 +249,9 @@ impl Table {
         if first_meta || ends_validation && report.end == Some(LeaseEnd::Done) {
             self.leases.note_response(cx.now, report.lease);
         }
+        let resumes = self.registrants.get(&from).is_some_and(|known| known.fails);
         self.note_outcome(&from, &report);
-        // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
-        let is_kept = !self.leases.is_single();
-        if let Some(out) = self.leases.out.get_mut(&report.lease) {
-            out.note_report(cx.now);
-            out.inherited = false;
-            if out.bytes == 0 && report.bytes > 0 {
-                out.begin_rating(cx.now, report.bytes);
-            }
-            if report.bytes > out.bytes || report.read_to > out.read_to {
-                out.bytes = report.bytes.max(out.bytes);
-                out.last_data_at = cx.now;
-                if is_kept {
-                    self.leases.failing.note_bytes(report.bytes);
-                }
-            }
-            if report.read_to > out.read_to {
-                self.leases.last_block_at = Some(cx.now);
-                if is_kept {
-                    self.leases.failing = FailureStreak::default();
-                }
-                if self.census_until.is_some() {
-                    self.leases.fresh.insert_run(out.read_to..report.read_to);
-                }
-                out.read_to = report.read_to;
-            }
-        }
+        self.note_progress(cx.now, &report, resumes);
         self.leases.note_rate(cx.now, report.lease);
         let mut ends = report.end.is_some();
         match report.end {
@@ -322,6 +298,41 @@ impl Table {
             self.serve_withheld(cx, limits);
         }
         self.grant_others(cx, limits);
+    }
+
+    /// Records the bytes and blocks that a report adds to its lease. A reader `resumes` if its last read failed.
+    fn note_progress(&mut self, now: Now, report: &LeaseReport, resumes: bool) {
+        // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
+        let is_kept = !self.leases.is_single();
+        let Some(out) = self.leases.out.get_mut(&report.lease) else {
+            return;
+        };
+        out.note_report(now);
+        out.inherited = false;
+        if out.bytes == 0 && report.bytes > 0 {
+            out.begin_rating(now, report.bytes);
+        }
+        let has_blocks = report.read_to > out.read_to;
+        if has_blocks {
+            self.leases.last_block_at = Some(now);
+            if is_kept {
+                self.leases.failing = FailureStreak::default();
+            }
+            if self.census_until.is_some() {
+                self.leases.fresh.insert_run(out.read_to..report.read_to);
+            }
+            out.read_to = report.read_to;
+        }
+        if report.bytes > out.bytes || has_blocks {
+            out.bytes = report.bytes.max(out.bytes);
+            out.last_data_at = now;
+            if is_kept {
+                let meta = self.leases.meta.as_ref();
+                let block_bytes = meta.map_or(u64::MAX, |meta| meta.layout.block_bytes().into());
+                let unfinished = report.bytes % block_bytes;
+                self.leases.failing.note_bytes(unfinished, resumes);
+            }
+        }
     }
 
     /// Records how a reader's requests end, so that a failing reader is not preferred over others.
