@@ -117,6 +117,16 @@ impl Files {
             .count()
     }
 
+    /// Replaces each of the `others` that is among these files with a pointer to it.
+    pub(crate) fn share_with(&self, others: &mut [File]) {
+        let mut by_task: BTreeMap<_, _> = others.iter_mut().map(|it| (it.task, it)).collect();
+        for file in self {
+            if let Some(other) = by_task.remove(&file.task).filter(|it| *it == file) {
+                other.clone_from(file);
+            }
+        }
+    }
+
     /// These files and the `later` ones. Of a file that was listed twice, this keeps the later version.
     pub(crate) fn with(&self, later: &[File]) -> Self {
         let mut newest = BTreeMap::new();

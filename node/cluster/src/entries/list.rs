@@ -158,10 +158,14 @@ impl Reader {
 
     /// Takes the wanted page. Returns `None` if `text` is something else.
     pub(crate) fn take(&mut self, text: &str) -> Option<()> {
-        let page: Page = serde_json::from_str(text).ok()?;
+        let mut page: Page = serde_json::from_str(text).ok()?;
         let is_right = |next: &mut ListId| text.len() <= MAX_PAGE_BYTES && *next == page.id(text);
         let digest = self.next.take_if(is_right)?.digest;
         self.next.clone_from(&page.earlier);
+        // The sorted list has new pages, but the files of the grown one.
+        if let Some(known) = &self.known {
+            known.files.share_with(&mut page.files);
+        }
         self.pages.push((digest, page));
         Some(())
     }
@@ -223,6 +227,16 @@ mod tests {
         assert_eq!((grown.pages.len(), &*grown.files), (3, &*files(0..1005)));
         let other = read(pages(None, &files(7..8), &[]), Some(grown)).unwrap();
         assert_eq!(*other.files, files(7..8));
+    }
+
+    #[test]
+    fn a_list_in_another_order_shares_its_files() {
+        let grown = read(pages(None, &files(0..1000), &[]), None).unwrap();
+        let reversed: Vec<_> = files(0..1000).into_iter().rev().collect();
+        let sorted = read(pages(None, &reversed, &[]), Some(Arc::clone(&grown))).unwrap();
+        let mut pairs = sorted.files.iter().zip(grown.files.iter().rev());
+        assert_eq!(*sorted.files, reversed);
+        assert!(pairs.all(|(one, other)| std::ptr::eq(&raw const **one, &raw const **other)));
     }
 
     #[test]

@@ -50,6 +50,7 @@ pub(super) fn write(folder: &Path, hold: &Hold) -> io::Result<()> {
     bytes.extend(hold.owner.to_le_bytes());
     bytes.extend(length.to_le_bytes());
     bytes.extend(&hold.payload);
+    bytes.reserve_exact(size_of_val(&*hold.tasks) + blake3::OUT_LEN);
     for task in &*hold.tasks {
         bytes.extend(task.as_bytes());
     }
