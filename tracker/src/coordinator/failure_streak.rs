@@ -22,8 +22,8 @@ pub(super) struct FailureStreak {
     /// When the last new byte arrived, or else when the first failed read started.
     since: Option<Now>,
     last: Option<Now>,
-    /// The most bytes that a read has received of an unfinished block.
-    furthest: u64,
+    /// The block that the last read has left unfinished, and the most bytes that a read has received of it.
+    furthest: (u32, u64),
     /// Failures that were permanent for their reader.
     pub(super) finals: u32,
 }
@@ -41,15 +41,18 @@ impl FailureStreak {
         self.last = Some(now);
     }
 
-    /// Records that a read has received `bytes` of an unfinished block.
+    /// Records that a read has received `bytes` of an unfinished `block`.
     ///
     /// A host that `resumes` after its own failure goes on at its next byte. Any other begins the block anew, and so
     /// receives the same bytes again if the source always breaks off at one offset. Those do not extend the retries.
-    pub(super) fn note_bytes(&mut self, bytes: u64, resumes: bool) {
-        if resumes || bytes > self.furthest {
+    pub(super) const fn note_bytes(&mut self, block: u32, bytes: u64, resumes: bool) {
+        let is_further = block != self.furthest.0 || bytes > self.furthest.1;
+        if is_further {
+            self.furthest = (block, bytes);
+        }
+        if is_further || resumes {
             (self.count, self.since) = (0, None);
         }
-        self.furthest = self.furthest.max(bytes);
     }
 
     pub(super) fn backoff(&self) -> Duration {
@@ -74,20 +77,21 @@ mod tests {
     #[test]
     fn only_new_bytes_extend_the_retry_time() {
         let at = |second: u64| Now::from_micros(second * 1_000_000);
-        for (reports, resumes, is_over) in [
-            (&[100][..], false, true),
-            (&[40, 100], false, true),
-            (&[40, 200], false, false),
-            (&[40], true, false),
+        for (block, reports, resumes, is_over) in [
+            (7, &[100][..], false, true),
+            (7, &[40, 100], false, true),
+            (7, &[40, 200], false, false),
+            (7, &[40], true, false),
+            (8, &[40], false, false),
         ] {
             let mut streak = FailureStreak::default();
-            streak.note_bytes(100, false);
+            streak.note_bytes(7, 100, false);
             for second in 0..4 {
                 streak.add(at(second), at(second));
             }
             assert!(!streak.is_over(at(18), MIN_RETRY_TIME));
             for bytes in reports {
-                streak.note_bytes(*bytes, resumes);
+                streak.note_bytes(block, *bytes, resumes);
             }
             streak.add(at(19), at(19));
             assert_eq!(streak.is_over(at(19), MIN_RETRY_TIME), is_over);

@@ -304,6 +304,8 @@ impl Table {
     fn note_progress(&mut self, now: Now, report: &LeaseReport, resumes: bool) {
         // An interrupted single-response version cannot be resumed, so its bytes do not count as progress.
         let is_kept = !self.leases.is_single();
+        // Without ranges, every read begins at the first byte of the file.
+        let has_ranges = self.leases.can_share();
         let Some(out) = self.leases.out.get_mut(&report.lease) else {
             return;
         };
@@ -327,10 +329,10 @@ impl Table {
             out.bytes = report.bytes.max(out.bytes);
             out.last_data_at = now;
             if is_kept {
-                let meta = self.leases.meta.as_ref();
+                let meta = self.leases.meta.as_ref().filter(|_| has_ranges);
                 let block_bytes = meta.map_or(u64::MAX, |meta| meta.layout.block_bytes().into());
-                let unfinished = report.bytes % block_bytes;
-                self.leases.failing.note_bytes(unfinished, resumes);
+                let (bytes, resumes) = (report.bytes % block_bytes, resumes && has_ranges);
+                self.leases.failing.note_bytes(out.read_to, bytes, resumes);
             }
         }
     }

@@ -209,6 +209,9 @@ impl Reads {
             let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {
+                if end.is_err() {
+                    reading.report_bytes().await;
+                }
                 context.report(Report::End { key, end }).await;
             }
         });

@@ -256,6 +256,13 @@ impl<'a> Reading<'a> {
             .is_some_and(|cutting| cutting.cutter.is_done())
     }
 
+    /// Reports the exact count of bytes, by which the coordinator tells whether a failed read got further than others.
+    pub(super) async fn report_bytes(&mut self) {
+        if self.heartbeat.last.take().is_some() {
+            self.heartbeat.show(self.context, self.key, 0).await;
+        }
+    }
+
     /// Saves an incomplete block, so that a later read can resume it.
     pub(super) async fn keep_begun(&mut self) {
         self.kept = Instant::now();
