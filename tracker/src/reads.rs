@@ -22,6 +22,8 @@ const SIGN_DELAY: Duration = Duration::from_millis(10);
 const MIN_REPORT_PERIOD: Duration = Duration::from_millis(50);
 /// The regular interval between progress reports.
 pub(crate) const REPORT_PERIOD: Duration = Duration::from_millis(250);
+/// A read that has brought no block for this long stands still.
+const STANDS_AFTER: Duration = Duration::from_secs(1);
 
 /// When a read signs its digests.
 #[derive(Debug, Clone, Copy)]
@@ -69,6 +71,8 @@ pub(crate) struct Read {
     /// The last byte that a probe's caller needs, unless it needs all.
     pub(crate) last_byte: Option<u64>,
     pub(crate) done_to: u32,
+    /// When the last block arrived, or else when the read began.
+    advanced: Now,
     pub(crate) bytes: u64,
     pub(crate) report_at: Now,
     /// When the first report was sent that the coordinator has not answered.
@@ -104,6 +108,7 @@ impl Read {
         let mut read = Self {
             purpose,
             done_to: run.start,
+            advanced: now,
             meta,
             run,
             last_byte: None,
@@ -192,7 +197,7 @@ impl Read {
             self.sign_at = Some(now + SIGN_DELAY + signing.wait);
         }
         self.unsigned.push(digest);
-        self.note_done(block);
+        self.note_done(now, block);
         // A small file travels as a whole, so one signature serves it best.
         let is_due = if self
             .meta
@@ -207,12 +212,17 @@ impl Read {
     }
 
     /// Records that every block up to and including `block` has been read.
-    pub(crate) fn note_done(&mut self, block: BlockIndex) {
+    pub(crate) fn note_done(&mut self, now: Now, block: BlockIndex) {
+        self.advanced = now;
         self.done_to = self.done_to.max(block.0.saturating_add(1));
         if let Some(meta) = &self.meta {
             let done = meta.layout.range_of_run(&(self.run.start..self.done_to));
             self.bytes = self.bytes.max(done.end - done.start);
         }
+    }
+
+    pub(crate) fn stands_still(&self, now: Now) -> bool {
+        now - self.advanced >= STANDS_AFTER
     }
 
     /// Whether a progress report may be sent. Early reports matter because unreported blocks are leased again if this

@@ -223,7 +223,7 @@ impl Task {
         else {
             return;
         };
-        read.note_done(block);
+        read.note_done(cx.now, block);
         let is_done = read.done_to >= read.run.end;
         let is_long_enough = read.done_to >= race.judged_from;
         let (bytes, latency) = (read.bytes, responded.saturating_since(read.asked));

@@ -276,7 +276,7 @@ impl Task {
         let signed = self.session.ledger.digest(block);
         let is_false = signed.is_some_and(|signed| signed != digest);
         if is_false {
-            read.note_done(block);
+            read.note_done(cx.now, block);
             self.session.reading.remove(block);
             // The signer may have dropped its wrong content, and then nobody has the block.
             let is_missing = self.session.is_content() && !self.session.have.contains(block);
@@ -288,7 +288,7 @@ impl Task {
         }
         let signing = self.session.signing(cx);
         let unsigned = if signed.is_some() {
-            read.note_done(block);
+            read.note_done(cx.now, block);
             None
         } else {
             read.block(cx.now, block, digest, signing)
@@ -304,23 +304,28 @@ impl Task {
         };
         let read = self.reads.get(&lease);
         if read.is_some_and(|read| self.meets_another(cx.now, read)) {
-            cx.out.push_back(Output::StopSource {
-                task: self.id,
-                lease,
-            });
-            self.end_read(cx, lease, Some(LeaseEnd::Returned));
-            // After a returned lease, the coordinator may grant no other until this node registers again.
-            self.registration.register_now(cx.now);
+            self.stop_read(cx, lease);
         } else if read.is_some_and(|read| read.may_report(cx.now, signing)) {
             self.report(cx, lease, None);
         }
         (verdict, unsigned)
     }
 
+    /// Stops a read that has met another, and returns the rest of its lease.
+    pub(super) fn stop_read(&mut self, cx: &mut Context<'_>, lease: u64) {
+        cx.out.push_back(Output::StopSource {
+            task: self.id,
+            lease,
+        });
+        self.end_read(cx, lease, Some(LeaseEnd::Returned));
+        // After a returned lease, the coordinator may grant no other until this node registers again.
+        self.registration.register_now(cx.now);
+    }
+
     /// Whether a read has reached blocks that neighbours already have from another reader.
     ///
     /// A short run of such blocks is read again, because that is cheaper than a new request for the rest.
-    fn meets_another(&self, now: Now, read: &Read) -> bool {
+    pub(super) fn meets_another(&self, now: Now, read: &Read) -> bool {
         let rest = read.run.end.saturating_sub(read.done_to);
         let meta = read.meta.as_ref();
         let can_stop =

@@ -115,7 +115,14 @@ impl Task {
             .map(|(id, _)| *id)
             .collect();
         for lease in due {
-            self.tick_read(cx, lease);
+            // No peer is asked for a read's next piece, so a dead connection would hold it up until its timeout.
+            let is_passed =
+                |read: &Read| read.stands_still(cx.now) && self.meets_another(cx.now, read);
+            if self.reads.get(&lease).is_some_and(is_passed) {
+                self.stop_read(cx, lease);
+            } else {
+                self.tick_read(cx, lease);
+            }
         }
     }
 

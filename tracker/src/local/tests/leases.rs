@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, bytes, task};
 use crate::TaskFailure;
 use crate::ids::BlockIndex;
-use crate::message::Extent;
+use crate::message::{Extent, Message, Outcome};
 use crate::meta::SourceFailure;
 
 /// Blocks of 256 KiB in a piece of 4 MiB.
@@ -202,26 +202,26 @@ fn stalled_reads_are_also_leased_to_others() {
 const SMALL_FILES_PIECE: u32 = 128;
 
 /// Two hosts read a piece each. The first has finished, and the second has read `blocks` blocks.
-fn one_waits_for_the_other(blocks: u32) -> (Cluster, usize) {
+fn one_waits_for_the_other(first: usize, blocks: u32) -> Cluster {
     let piece = SMALL_FILES_PIECE;
     let mut cluster = cluster(2);
     cluster.file_bytes = 2 * u64::from(piece) * (32 << 10);
-    cluster.want(0);
-    cluster.want(1);
-    let first = cluster.reads()[0].1;
-    cluster.head(first);
     let second = 1 - first;
+    cluster.want(first);
+    cluster.want(second);
+    cluster.head(first);
     assert_eq!(runs(&cluster), [(first, 0..0), (second, piece..2 * piece)]);
     cluster.head(second);
     bring(&mut cluster, 1, piece..piece + blocks);
     bring(&mut cluster, 0, 0..piece);
     end(&mut cluster, 0);
-    (cluster, first)
+    cluster
 }
 
 #[test]
 fn another_host_finishes_a_slow_readers_piece() {
-    let (mut cluster, first) = one_waits_for_the_other(1);
+    let first = 0;
+    let mut cluster = one_waits_for_the_other(first, 1);
     cluster.pass(Duration::from_secs(1));
     let next = SMALL_FILES_PIECE + 1;
     assert_eq!(runs(&cluster)[2..], [(first, next..2 * SMALL_FILES_PIECE)]);
@@ -235,8 +235,27 @@ fn another_host_finishes_a_slow_readers_piece() {
 }
 
 #[test]
+fn a_silent_read_stops_when_a_neighbour_has_its_blocks() {
+    let first = cluster(2).by_rank()[0];
+    let mut cluster = one_waits_for_the_other(first, 1);
+    let (second, silent) = (1 - first, cluster.reads()[1].2.id);
+    // The coordinator does not end it, as when it has forgotten the lease while the host was cut off.
+    cluster.loses = |message| matches!(message, Message::Registered(it) if matches!(it.outcome, Outcome::LeaseGone { .. }));
+    cluster.pass(Duration::from_secs(2));
+    assert!(!cluster.is_stopped(second, silent), "nobody has its blocks");
+    cluster.head(first);
+    bring(
+        &mut cluster,
+        2,
+        SMALL_FILES_PIECE + 1..2 * SMALL_FILES_PIECE,
+    );
+    cluster.pass(Duration::from_secs(1));
+    assert!(cluster.is_stopped(second, silent));
+}
+
+#[test]
 fn a_comparably_fast_reader_keeps_its_lease() {
-    let (mut cluster, _) = one_waits_for_the_other(SMALL_FILES_PIECE / 2);
+    let mut cluster = one_waits_for_the_other(0, SMALL_FILES_PIECE / 2);
     cluster.pass(Duration::from_secs(1));
     assert_eq!(cluster.reads().len(), 2);
 }
