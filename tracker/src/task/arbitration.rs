@@ -151,7 +151,9 @@ impl Task {
             return;
         }
         self.dispute = Dispute::default();
-        let failure = if failure == SourceFailure::Changed {
+        // A source that has changed the length of named content may have been mended, so that is no mismatch of its own.
+        let is_named = self.wish.is_some_and(|wish| wish.named.is_some());
+        let failure = if failure == SourceFailure::Changed && !is_named {
             TaskFailure::WrongDigest
         } else {
             TaskFailure::Source(failure)

@@ -78,12 +78,12 @@ impl Session {
     /// Whether the caller may fall back to a plain GET of its own.
     fn can_ask_plainly(&self, error: &GetError) -> bool {
         // A plain GET of the whole file checks the caller's digest too, but would only repeat a mismatch.
+        let names_digest = self.request.digest.is_some() || self.request.content.is_some();
         let can_check = *error == GetError::Changed && self.request.range.is_none();
         let request = self.request.for_source(Extent::Probe, Vec::new());
         self.request.source == SourcePolicy::Auto
-            && self.request.content.is_none()
             && self.request.pack().is_none()
-            && (self.request.digest.is_none() || can_check)
+            && (!names_digest || can_check)
             && !self.context.source.has_plain_get_failed(&request)
     }
 

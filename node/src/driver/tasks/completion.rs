@@ -162,6 +162,7 @@ impl Tasks {
             state.completions += 1;
             state.completed = Some(state.attempt);
         });
+        entry.disputed = None;
         (entry.base, entry.last_used_unix_ms) = (None, unix_millis());
         self.matched.extend(entry.has_matched().then_some(task));
         self.hub_files.note(task, entry);

@@ -33,9 +33,12 @@ impl Tasks {
             self.found_whole(now, machines, task);
             return;
         }
-        let is_corrupt = matches!(failure, TaskFailure::WrongDigest) && entry.is_content();
-        let is_contradicted = is_contradiction(failure) && !entry.is_content();
+        // A source that contradicts itself cannot repair a wrong copy, which would fail the next caller too.
+        let is_wrong = matches!(failure, TaskFailure::WrongDigest) || entry.disputed.is_some();
+        let is_corrupt = is_wrong && is_contradiction(failure) && entry.is_content();
         let error = of_task(failure.clone(), entry);
+        let is_contradicted =
+            is_contradiction(failure) && (!entry.is_content() || error == GetError::Changed);
         let mut failed = machines.access.failed_authorities(task);
         if let Some(meta) = entry.meta.as_ref().filter(|meta| !meta.has_no_source()) {
             // A guest's own request may have failed long ago.

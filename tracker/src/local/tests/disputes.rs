@@ -278,3 +278,22 @@ fn content_read_for_earlier_callers_is_compared_again() {
         assert_eq!(cluster.failure(0).is_none(), is_earlier);
     }
 }
+
+#[test]
+fn content_whose_source_has_another_length_counts_as_changed() {
+    let (digest, authority) = (Digest::Sha256([1; 32]), "https://hub:443");
+    let named = Some(VersionId::of_content(&digest, authority));
+    let mut cluster = Cluster::new(1);
+    cluster.file_bytes = 1000;
+    cluster.want_named(0, named);
+    cluster.head_of(0, Some((digest, authority)));
+    cluster.read_block(0, BlockIndex(0));
+    cluster.end_read(0);
+    cluster.nodes[0].service_down(cluster.now, &task());
+    cluster.want_named(0, named);
+    cluster.nodes[0].handle_wrong_digest(cluster.now, &task());
+    cluster.settle();
+    cluster.fail_read(0, SourceFailure::Changed);
+    let changed = TaskFailure::Source(SourceFailure::Changed);
+    assert_eq!(cluster.failure(0), Some(changed));
+}
