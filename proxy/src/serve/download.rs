@@ -91,7 +91,7 @@ const fn is_recoverable(error: &StreamError) -> bool {
 const fn is_wrong_content(error: &StreamError) -> bool {
     matches!(
         error,
-        StreamError::Get(GetError::DigestMismatch { .. } | GetError::Unproved)
+        StreamError::Get(GetError::DigestMismatch { .. } | GetError::Unproved | GetError::Changed)
     )
 }
 

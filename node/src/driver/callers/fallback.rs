@@ -79,7 +79,9 @@ impl Session {
     fn can_ask_plainly(&self, error: &GetError) -> bool {
         // A plain GET of the whole file checks the caller's digest too, but would only repeat a mismatch.
         let names_digest = self.request.digest.is_some() || self.request.content.is_some();
-        let can_check = *error == GetError::Changed && self.request.range.is_none();
+        let can_check = *error == GetError::Changed
+            && self.request.range.is_none()
+            && !self.request.is_background();
         let request = self.request.for_source(Extent::Probe, Vec::new());
         self.request.source == SourcePolicy::Auto
             && self.request.pack().is_none()

@@ -37,8 +37,12 @@ impl Tasks {
         let is_wrong = matches!(failure, TaskFailure::WrongDigest) || entry.disputed.is_some();
         let is_corrupt = is_wrong && is_contradiction(failure) && entry.is_content();
         let error = of_task(failure.clone(), entry);
-        let is_contradicted =
-            is_contradiction(failure) && (!entry.is_content() || error == GetError::Changed);
+        let is_contradicted = if entry.is_content() {
+            // Only a source that no longer sends the wrong copy is worth another read.
+            is_corrupt && error == GetError::Changed
+        } else {
+            is_contradiction(failure)
+        };
         let mut failed = machines.access.failed_authorities(task);
         if let Some(meta) = entry.meta.as_ref().filter(|meta| !meta.has_no_source()) {
             // A guest's own request may have failed long ago.
