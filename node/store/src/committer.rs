@@ -27,10 +27,14 @@ const MAX_BEHIND: Duration = Duration::from_secs(1);
 const MAX_BEHIND_BYTES: u64 = 64 * 1024 * 1024;
 /// The retry delay after a failed commit.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The limit on files that wait for their sync, each of which takes memory. Beyond it, the oldest are synced.
+pub(super) const MAX_DEFERRED: usize = 1024;
 
 /// Collects the work for the next commit.
 pub(super) struct Committer {
     work: Mutex<Work>,
+    /// Fresh files that lack only their sync, by generation and thus by age. Never locked together with `work`.
+    deferred: Mutex<BTreeMap<u64, Arc<Entry>>>,
     wake: Condvar,
     served: watch::Sender<Served>,
 }
@@ -67,6 +71,7 @@ impl Committer {
     pub(super) fn new() -> Self {
         Self {
             work: Mutex::new(Work::default()),
+            deferred: Mutex::default(),
             wake: Condvar::new(),
             served: watch::Sender::new((0, Ok(()))),
         }
@@ -74,6 +79,26 @@ impl Committer {
 
     fn lock(&self) -> MutexGuard<'_, Work> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn deferred(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Entry>>> {
+        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Commits a task once it is no longer fresh. Call it on the committer's thread, or before that starts.
+    pub(super) fn defer(&self, entry: &Arc<Entry>) {
+        self.deferred().insert(entry.generation, Arc::clone(entry));
+    }
+
+    /// Adds the deferred files that are due to `work`.
+    fn take_due(&self, work: &mut Work) {
+        let mut deferred = self.deferred();
+        let excess = deferred.len().saturating_sub(MAX_DEFERRED);
+        for entry in deferred.values().take(excess) {
+            entry.end_fresh();
+        }
+        let due = deferred.extract_if(.., |_, entry| !entry.is_fresh());
+        work.dirty.extend(due);
     }
 
     /// Marks a task as changed, with `bytes` newly written to its file.
@@ -109,10 +134,12 @@ impl Committer {
         self.wake.notify_one();
     }
 
+    /// Returns the work for the next commit. There may be none while files are deferred.
     fn wait(&self) -> Work {
+        let may_sleep = self.deferred().is_empty();
         let mut work = self
             .wake
-            .wait_while(self.lock(), |work| work.is_idle())
+            .wait_while(self.lock(), |work| may_sleep && work.is_idle())
             .unwrap_or_else(PoisonError::into_inner);
         if !work.is_urgent() {
             work = self
@@ -157,7 +184,11 @@ impl Committer {
 /// Runs the committer thread until it is stopped.
 pub(super) fn run(inner: &Inner) {
     loop {
-        let work = inner.committer.wait();
+        let mut work = inner.committer.wait();
+        inner.committer.take_due(&mut work);
+        if work.is_idle() {
+            continue;
+        }
         let (stop, asked) = (work.stop, work.asked);
         match commit(inner, &work) {
             Ok(()) => {
@@ -191,8 +222,8 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
     inner.clock.save(&inner.folder);
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
-        let is_pinned = inner.catalog().is_pinned(entry.task);
-        let Some(snapshot) = entry.snapshot(work.is_requested(), is_pinned) else {
+        let is_held = inner.catalog().is_held(entry.task);
+        let Some(snapshot) = entry.snapshot(work.is_requested(), is_held) else {
             continue;
         };
         let file = if snapshot.needs_sync {
@@ -236,6 +267,7 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
         warn!(%error, "cannot sync the folder of the cache");
     }
     let (entries, snapshots): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
+    let deferred: Vec<_> = snapshots.iter().map(|one| one.defers_sync).collect();
     let changes = Changes {
         removed: work.removals.clone(),
         tasks: snapshots.into_iter().map(|one| one.change).collect(),
@@ -244,9 +276,14 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
         warn!(%error, "cannot write the index of the cache; trying again");
         return Err(error.into());
     }
-    for (entry, change) in entries.iter().zip(&changes.tasks) {
+    for ((entry, change), defers_sync) in entries.iter().zip(&changes.tasks).zip(deferred) {
         entry.committed(change);
         entry.unlink_former_path();
+        if defers_sync {
+            inner.committer.defer(entry);
+            continue;
+        }
+        inner.committer.deferred().remove(&entry.generation);
         if entry.is_unsynced() {
             inner.committer.touch(entry, 0);
         }

@@ -1,9 +1,9 @@
 //! The crash-safe block cache on disk.
 //!
 //! Each version of a task has one file, written out of order. After [`put`](Store::put), a block can be read from
-//! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit syncs the file
-//! and records the block in the index. After a crash the index is authoritative: blocks that it lists are on disk, and
-//! all others count as missing. Only large files that arrive quickly are listed before their sync (`entry/fresh.rs`).
+//! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit begins
+//! that records the block in the index. After a crash, unlisted blocks count as missing, and the others are verified.
+//! A commit syncs the file first, unless that is new and was promised to nobody (`entry/fresh.rs`).
 //!
 //! Every method may be called from an event loop: disk work happens on the store's threads or on the
 //! runtime's blocking ones. [`Store::open`], [`Store::open_file`] and [`Store::remove`] make a few short

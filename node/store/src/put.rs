@@ -171,7 +171,7 @@ impl Store {
         }
     }
 
-    /// Waits until everything put so far is in the index and, except for small files and large new ones, synced.
+    /// Waits until everything put so far is in the index and, except for small files and new ones, synced.
     /// If the index cannot be written, it returns after one attempt, and the store keeps trying.
     pub async fn flush(&self) {
         // The committer logs its failures.

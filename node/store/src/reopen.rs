@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use dfnode_base::ambient;
 use dfnode_tracker::{BlockSet, TaskId};
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -27,6 +28,8 @@ use super::{StoreConfig, StoreEvent};
 const FOLDER_MODE: u32 = 0o700;
 /// Read and write bits for group and others. With an ACL, the group bits cover all named entries.
 const FOR_OTHERS: u32 = 0o066;
+/// A file that was used this recently may have been fresh when the earlier process ended, and not be on the disk yet.
+const MAYBE_UNSYNCED_MS: u64 = 120_000;
 
 /// Locks the folder and loads its valid tasks. Removes task files that the index does not list, unless they are held.
 pub(super) fn reopen(
@@ -156,6 +159,7 @@ fn restore(inner: &Inner, found: &mut Indexed, tasks: &mut Backlog) -> bool {
     let restored = |unwritten| Entry::restored(found, path, unwritten);
     inner.catalog().restore(restored);
     if !has_outside || record::restore(inner, found) {
+        defer_if_recent(inner, found);
         tasks.push(found);
         return true;
     }
@@ -166,6 +170,18 @@ fn restore(inner: &Inner, found: &mut Indexed, tasks: &mut Backlog) -> bool {
         inner.remove(found.task);
     }
     false
+}
+
+/// Schedules the sync that the earlier process may have left undone, because only a sync reports a failed write.
+fn defer_if_recent(inner: &Inner, found: &Indexed) {
+    if ambient::unix_millis().abs_diff(found.record.used_at_ms) < MAYBE_UNSYNCED_MS
+        && !inner.catalog().is_held(found.task)
+        && let Some(entry) = inner.entry(found.task)
+        && entry.written_bytes() > 0
+        && entry.renew_fresh(&found.batches)
+    {
+        inner.committer.defer(&entry);
+    }
 }
 
 fn restore_from_spare(inner: &Inner, task: TaskId, tasks: &mut Backlog) {

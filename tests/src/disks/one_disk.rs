@@ -11,7 +11,7 @@ use crate::servers::origin::Origin;
 use crate::wait::wait_until;
 
 pub const PROGRAMS: &[&str] = &["nginx", "mkfs.ext4", "python3", "curl"];
-/// Just large enough to stay unsynced at first, and to be written once.
+/// Just large enough to be written once, whoever may open it.
 const LENGTH: usize = 68_000_000;
 pub const NAME: &str = "file.iso";
 

@@ -1,12 +1,14 @@
-//! A large file that arrives quickly is *fresh*: the store does not sync it yet, which leaves the disk to the output.
-//! A small file is fresh too, and once it is whole the kernel writes it back: a sync would cost more than its download.
+//! A copy that nobody was promised yields the disk to its caller. A new file is *fresh* for 30 s, and the store syncs it
+//! only then. Meanwhile peers read it from the page cache, and it may be given up for the caller's own file.
 //!
 //! The index lists its signed blocks anyway, so a killed node keeps them. That is safe after a power cut too, because
 //! every block is compared with its digest after a restart.
 //!
-//! A new file of at least 64 MiB is *fresh* and not synced for 3 s, plus up to 17 s in proportion to its progress. A
-//! whole, signed file of at most 256 KiB is written back by the kernel, usually within 30 s. It is synced if it is
-//! held, is still in use at its commit, or has no validator, like a share.
+//! A version with neither a validator nor a digest is never fresh, because it could not be fetched again. A held file
+//! stops being fresh at its next commit, because its holder waits for the sync.
+//!
+//! A *small* file has a validator and at most 256 KiB. Its sync would cost more than its download, so once it is whole
+//! and signed, the kernel writes it back. Only a holder syncs such files, many at a time (`holds/secure.rs`).
 
 use std::time::Duration;
 
@@ -14,47 +16,39 @@ use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockSet, MAX_SMALL_FILE_BYTES, Meta, SignedBatch};
 
-use super::{Entry, count};
+use super::Entry;
 
-/// Syncing a shorter file does not hold up its output.
-const MIN_LARGE_BYTES: u64 = 64 * 1024 * 1024;
-/// How long a file stays fresh without any progress.
-const START_TIME: Duration = Duration::from_secs(3);
-/// The additional time that a file stays fresh, in proportion to its progress. The kernel itself writes pages back after
-/// 30 s.
-const EARNED_TIME: Duration = Duration::from_secs(17);
-/// No large file stays unsynced for longer.
-pub const MAX_FRESH_TIME: Duration = START_TIME.saturating_add(EARNED_TIME);
+/// How long a new file stays unsynced. Most kernels begin to write its pages back at this age too.
+pub const MAX_FRESH_TIME: Duration = Duration::from_secs(30);
 
-/// Whether a whole file of this version need not be synced. One without a validator, such as a share, could not be read
-/// from a source again.
-pub(super) fn may_stay_unsynced(meta: &Meta) -> bool {
+/// Whether a whole file of this version is left to the kernel.
+pub(super) fn is_small(meta: &Meta) -> bool {
     let length = meta.layout.length();
     length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) && meta.validators.are_strong()
 }
 
 pub(super) struct Fresh {
     since: Now,
-    blocks: u32,
     signed: BlockSet,
 }
 
 impl Fresh {
     /// Returns `None` if a new file of this version is never fresh.
     pub(super) fn of(meta: &Meta) -> Option<Box<Self>> {
-        let blocks = meta.layout.blocks().filter(|blocks| *blocks > 0)?;
-        (meta.layout.length()? >= MIN_LARGE_BYTES || may_stay_unsynced(meta)).then(|| {
+        (meta.validators.are_strong() || meta.digest.is_some()).then(|| {
             Box::new(Self {
                 since: Clock::now(),
-                blocks,
                 signed: BlockSet::new(),
             })
         })
     }
 
     pub(super) fn note_signed(&mut self, batch: &SignedBatch) {
-        let end = batch.first.0.saturating_add(count(&batch.digests));
-        self.signed.insert_run(batch.first.0..end.min(self.blocks));
+        self.signed.insert_run(batch.run());
+    }
+
+    fn is_over(&self) -> bool {
+        Clock::now().saturating_since(self.since) >= MAX_FRESH_TIME
     }
 
     /// The part of `written` that the index may list without a sync, or `None` if it is time to sync.
@@ -63,14 +57,41 @@ impl Fresh {
         for unsigned in written.minus(&self.signed) {
             listed.remove(unsigned);
         }
-        let allowed = START_TIME + EARNED_TIME * listed.len() / self.blocks;
-        let is_in_time = Clock::now().saturating_since(self.since) < allowed;
-        (is_in_time && (!needs_all || listed.len() == written.len())).then_some(listed)
+        (!self.is_over() && (!needs_all || listed.len() == written.len())).then_some(listed)
     }
 }
 
 impl Entry {
     pub(crate) fn is_fresh(&self) -> bool {
-        self.lock().fresh.is_some()
+        self.lock().fresh.as_ref().is_some_and(|it| !it.is_over())
+    }
+
+    /// Has the next commit sync the file.
+    pub(crate) fn end_fresh(&self) {
+        self.lock().fresh = None;
+    }
+
+    /// Leaves the sync of a fresh file to the caller, who must begin it next.
+    pub(crate) fn take_over_sync(&self) {
+        let mut state = self.lock();
+        if state.fresh.take().is_some() {
+            state.unsynced = false;
+        }
+    }
+
+    /// Has a restored file synced, because the earlier process may not have done that. Returns whether it needs that.
+    pub(crate) fn renew_fresh(&self, batches: &[SignedBatch]) -> bool {
+        let mut state = self.lock();
+        let fresh = Fresh::of(&state.meta).filter(|_| !is_small(&state.meta));
+        let Some(mut fresh) = fresh.filter(|_| !batches.is_empty()) else {
+            return false;
+        };
+        for batch in batches {
+            fresh.note_signed(batch);
+        }
+        // The place of a missing block may have rejected bytes with a digest, which a power cut must not bring back.
+        state.fresh = self.progress.borrow().is_whole().then_some(fresh);
+        state.unsynced = true;
+        true
     }
 }

@@ -503,7 +503,7 @@ impl Entry {
     pub(super) fn remove(&self, why: ReserveError) -> u64 {
         let mut state = self.lock();
         state.stage = Stage::Removed;
-        state.file = None;
+        (state.file, state.fresh) = (None, None);
         (state.outside, state.loose) = (None, None);
         self.opened.send_if_modified(|opening| {
             let waited = *opening == Opening::Pending;

@@ -2,7 +2,7 @@
 
 use dfnode_tracker::{BlockSet, SignedBatch};
 
-use super::fresh::may_stay_unsynced;
+use super::fresh::is_small;
 use super::{Entry, Stage};
 use crate::index::TaskChange;
 use crate::record::{BegunRecord, TaskRecord};
@@ -11,24 +11,24 @@ use crate::record::{BegunRecord, TaskRecord};
 pub(crate) struct Snapshot {
     /// Whether the file must be synced before `change` is written to the index.
     pub(crate) needs_sync: bool,
+    /// Whether the file is fresh and `change` lists all its blocks, so that only its sync is left to do.
+    pub(crate) defers_sync: bool,
     pub(crate) change: TaskChange,
 }
 
 impl Entry {
     /// Takes the state to commit, with every written block if `needs_all`. Returns `None` if the task has no file.
-    ///
-    /// A small file that `is_pinned` is synced, because its holder counts on it while the source is down.
-    pub(crate) fn snapshot(&self, needs_all: bool, is_pinned: bool) -> Option<Snapshot> {
+    pub(crate) fn snapshot(&self, needs_all: bool, is_held: bool) -> Option<Snapshot> {
         let mut state = self.lock();
         if state.stage != Stage::Ready {
             return None;
         }
         let written = self.progress.borrow().written.clone();
-        let fresh = state.fresh.as_ref();
+        let is_small = is_small(&state.meta);
+        let fresh = state.fresh.as_ref().filter(|_| is_small || !is_held);
         let listed = fresh.and_then(|fresh| fresh.listable(&written, needs_all));
         let is_whole = |listed: &BlockSet| Some(listed.len()) == state.meta.layout.blocks();
-        let is_last = listed.as_ref().is_some_and(is_whole) && may_stay_unsynced(&state.meta);
-        let listed = listed.filter(|_| !(is_last && is_pinned));
+        let is_last = is_small && listed.as_ref().is_some_and(is_whole);
         let needs_sync = listed.is_none() && state.unsynced;
         if listed.is_none() || is_last {
             (state.fresh, state.unsynced) = (None, false);
@@ -58,7 +58,11 @@ impl Entry {
             // They stay in memory until the index has them, because a block without a digest passes verification.
             batches: state.batches.clone(),
         };
-        Some(Snapshot { needs_sync, change })
+        Some(Snapshot {
+            needs_sync,
+            defers_sync: state.fresh.is_some() && is_all,
+            change,
+        })
     }
 
     /// The state of a complete task for the spare index, which lists all blocks of its own file or none.

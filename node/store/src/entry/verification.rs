@@ -30,12 +30,14 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, Holds, SignedBatch};
 use serde::{Deserialize, Serialize};
 
-use super::fresh::{MAX_FRESH_TIME, may_stay_unsynced};
+use super::fresh::is_small;
 use super::{BlockLocation, Entry};
 use crate::error::ReadError;
 
 /// How long the verification of an unmodified file stays valid.
 const MAX_VERIFICATION_AGE: Duration = Duration::from_hours(1);
+/// The same for a small file. No sync reports that it could not be written, which the kernel tries after 30 s.
+const MAX_SMALL_VERIFICATION_AGE: Duration = Duration::from_secs(20);
 
 /// The signed digests of a task's blocks. If signers disagree, any digest is accepted, because the tracker has already
 /// decided which bytes to keep.
@@ -263,9 +265,8 @@ impl Entry {
     fn note_stamp(&self, stamp: Stamp, writes: u64, now: Now) {
         let mut state = self.lock();
         if state.writing.is_empty() && state.verification.writes() == writes {
-            // No sync reports that such a file could not be written.
-            let max_age = if may_stay_unsynced(&state.meta) {
-                MAX_FRESH_TIME
+            let max_age = if is_small(&state.meta) {
+                MAX_SMALL_VERIFICATION_AGE
             } else {
                 MAX_VERIFICATION_AGE
             };

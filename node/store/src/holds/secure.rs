@@ -266,7 +266,9 @@ impl Inner {
 
     fn verify_and_sync(&self, entry: &Arc<Entry>) -> io::Result<()> {
         self.drop_damaged(entry)?;
-        let synced = entry.file()?.sync_data();
+        let file = entry.file()?;
+        entry.take_over_sync();
+        let synced = file.sync_data();
         if synced.is_err() {
             // Another sync would succeed without writing anything.
             entry.distrust();

@@ -6,6 +6,7 @@ mod blocks;
 mod catalog;
 mod crash;
 mod failing;
+mod fresh;
 mod holds;
 mod lent;
 mod model;
@@ -16,7 +17,6 @@ mod references;
 mod released;
 mod room;
 mod set_aside;
-mod small_files;
 mod span;
 
 use std::path::Path;

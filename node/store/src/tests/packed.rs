@@ -5,6 +5,7 @@ use super::*;
 
 /// Commits until whatever can be packed is. Returns the size of the task, if that is packed.
 async fn pack(store: &Store) -> Option<usize> {
+    store.inner().entry(task(1)).unwrap().end_fresh();
     store.touch(task(1));
     store.flush().await;
     store.flush().await;

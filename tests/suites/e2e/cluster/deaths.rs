@@ -138,7 +138,7 @@ fn a_killed_node_keeps_most_verified_blocks() {
     let (length, mbit): (usize, u32) = if full() {
         (200_000_000, 100)
     } else {
-        // At this rate the last, unsynced second is 7 % of the data received before the kill.
+        // At this rate the last, uncommitted second is 7 % of the data received before the kill.
         (30_000_000, 12)
     };
     let lab = Lab::new(2, Shape::Mbit(mbit), Shape::Mbit(mbit));

@@ -215,7 +215,7 @@ fn a_node_on_a_full_disk_serves_downloads() {
     };
     origin.publish("kept", &contents[0]);
     ask(&node, "kept", &contents[0]);
-    // Wait until the data is synced, so that it survives the kill.
+    // Wait until the data is in the index, so that it survives the kill.
     thread::sleep(Duration::from_millis(2_500));
     node.kill();
     // Empty the lock file, so that the next process cannot reuse its space.
@@ -257,7 +257,7 @@ fn a_node_that_is_killed_over_and_over_resumes() {
         let get = Process::start(&mut node.get_command(&url, &output(&node)), &log);
         thread::sleep(Duration::from_millis(rng.below(256)));
         let verified = done(&node);
-        // Wait for the one-second sync interval, plus the time that a slow disk needs.
+        // Wait for the second between two commits, plus the time that a slow disk needs.
         thread::sleep(Duration::from_millis(2_500));
         drop(get);
         node.kill();

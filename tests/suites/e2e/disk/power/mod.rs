@@ -10,20 +10,32 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use dfnode_tests::checks::{expect_right, output};
-use dfnode_tests::cluster::{Cluster, Node, Options};
+use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::disks::journal::Journal;
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::lab::{Lab, Process, Shape, share_turn};
 use dfnode_tests::servers::origin::Origin;
 use dfnode_tests::sizes::{full, rounds};
+use dfnode_tests::wait::wait_until;
 use dfnode_tracker::Rng;
 use rustix::process::Signal;
 
 use self::mount::Disk;
 
 const SEED: u64 = 11;
-/// At least one cut must leave this many bytes. Otherwise a node that trusts nothing would pass.
-const SOMETHING: u64 = 1_000_000;
+/// A cut may leave the file too short to be opened at all, which shows nothing about its blocks.
+const SPARE_CUTS: u64 = 30;
+
+/// Makes the names in the cache durable, so that a cut is left to damage the files' content.
+fn sync_names(node: &Node<'_>) {
+    let folder = fs::File::open(node.data().join("cache")).unwrap();
+    folder.sync_all().unwrap();
+}
+
+fn stop(node: &mut Node<'_>) {
+    node.process().signal(Signal::TERM);
+    assert!(node.process().wait().success(), "{}", node.log());
+}
 
 #[test]
 fn blocks_lost_in_power_cuts_are_not_trusted() {
@@ -32,12 +44,7 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
     };
     mount::make_device();
     let cuts = rounds(6, 60);
-    let length = if full() {
-        // The index lists the blocks of larger files before they are synced. `unsynced` covers those.
-        60_000_000
-    } else {
-        40_000_000
-    };
+    let length = if full() { 60_000_000 } else { 40_000_000 };
     let lab = Lab::new(1, Shape::Mbit(100), Shape::Mbit(100));
     let origin = Origin::start(lab.source());
     let content = noise(41, length);
@@ -48,31 +55,41 @@ fn blocks_lost_in_power_cuts_are_not_trusted() {
     let mut node = Node::new(host, Options::default());
     node.start_and_wait();
     let mut rng = Rng::new(SEED);
-    let mut most = 0;
     let right = sha256(&content);
-    for cut in 1..=cuts {
+    for cut in 1..=cuts + SPARE_CUTS {
+        if cut > cuts && node.log().contains("damaged") {
+            break;
+        }
         let log = host.dir().join("get.log");
         let get = Process::start(&mut node.get_command(&url, &output(&node)), &log);
         thread::sleep(Duration::from_millis(rng.below(3000)));
         // A killed node syncs nothing more, as if the power had failed at that moment.
         drop(get);
         node.kill();
+        sync_names(&node);
         disk.lose_power();
         node.start_and_wait();
         let tasks = node.json("tasks").unwrap();
         let believed = tasks[0]["done"].as_u64().unwrap_or_default();
         eprintln!("cut {cut}: {believed} bytes are believed");
-        most = most.max(believed);
-        if believed == length as u64 || cut == cuts {
+        if believed == length as u64 || cut >= cuts {
             // Read all blocks that the index lists, which reveals any that are missing.
             let finished = node.get(&url, &output(&node)).run();
             expect_right(&node, &finished, &right);
             node.forget(&url);
         }
-        let log = node.log();
-        assert!(!log.contains("damaged"), "{log}");
     }
-    assert!(most >= SOMETHING, "{}", node.log());
+    assert!(node.log().contains("damaged"), "{}", node.log());
+
+    // A file that is no longer fresh survives.
+    expect_right(&node, &node.get(&url, &output(&node)).run(), &right);
+    wait_until("the sync", || disk.unsynced_bytes() < length as u64 / 10);
+    stop(&mut node);
+    disk.lose_power();
+    node.start_and_wait();
+    let again = node.get(&url, &output(&node)).run();
+    expect_right(&node, &again, &right);
+    assert_eq!(summary(&again)["from_source"], 0, "{}", node.log());
 }
 
 #[test]
@@ -85,13 +102,12 @@ fn small_files_lost_in_a_power_cut_are_read_again() {
     let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
     let origin = Origin::start(lab.source());
     let publish = |seed| {
-        // The last file is synced with its folder, so that all names survive.
-        let content = noise(seed, if seed < FILES { 50_000 } else { 500_000 });
+        let content = noise(seed, 50_000);
         let digest = sha256(&content);
         origin.publish(&digest, &content);
         digest
     };
-    let digests: Vec<_> = (0..=FILES).map(publish).collect();
+    let digests: Vec<_> = (0..FILES).map(publish).collect();
     let download = |node: &Node<'_>| {
         for digest in &digests {
             let finished = node.get(&origin.url(digest), &output(node)).run();
@@ -104,8 +120,8 @@ fn small_files_lost_in_a_power_cut_are_read_again() {
     node.start_and_wait();
     download(&node);
     // A node that stops has all files in its index.
-    node.process().signal(Signal::TERM);
-    assert!(node.process().wait().success(), "{}", node.log());
+    stop(&mut node);
+    sync_names(&node);
     disk.lose_power();
     node.start_and_wait();
     download(&node);

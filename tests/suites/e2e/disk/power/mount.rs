@@ -51,6 +51,11 @@ impl Disk {
         }
     }
 
+    /// What a power cut could destroy of the files that have a name.
+    pub(super) fn unsynced_bytes(&self) -> u64 {
+        lock(&self.platter).unsynced_bytes()
+    }
+
     /// Simulates a power cut. Any unsynced data may be lost.
     pub(super) fn lose_power(&self) {
         lock(&self.platter).lose_power();

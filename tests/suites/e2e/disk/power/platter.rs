@@ -149,6 +149,12 @@ impl DiskModel {
         Ok(())
     }
 
+    pub(super) fn unsynced_bytes(&self) -> u64 {
+        let named = self.nodes.values().flat_map(|node| node.names.values());
+        let pages = named.map(|number| self.nodes[number].dirty.len() as u64);
+        pages.sum::<u64>() * PAGE_BYTES
+    }
+
     /// Simulates a power cut. No process may have a file open.
     pub(super) fn lose_power(&mut self) {
         for node in self.nodes.values_mut() {
