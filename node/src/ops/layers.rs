@@ -12,7 +12,7 @@ use dfnode_api::get::Role;
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_store::Store;
-use dfnode_store::containerd::{Layers, Scanner};
+use dfnode_store::containerd::{Layers, Scanner, replace_new_layers};
 use dfnode_store::outside::{HashedFile, OfferError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -55,6 +55,9 @@ pub(crate) fn watch_containerd(
 ) {
     if context.about.role == Role::Daemon {
         let store = context.store.clone();
+        if let Some(root) = &root {
+            context.spawn(replace_new_layers(store.clone(), root.clone()));
+        }
         let scanner = Scanner::new(root, store.clone(), context.metrics.clone(), found);
         context.spawn(offer_layers(Arc::clone(node), store, scanner));
     }

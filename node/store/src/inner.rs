@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -45,6 +45,8 @@ pub(super) struct Inner {
     pub(super) holds: Ledger,
     pub(super) clock: SteadyClock,
     pub(super) outside: Registry,
+    /// Tells that containerd may soon have a file which can replace a fresh copy.
+    pub(super) layer_completed: Notify,
     pub(super) written_bytes: AtomicU64,
     pub(super) evicted_tasks: AtomicU64,
     pub(super) refused_bytes: AtomicU64,
@@ -81,6 +83,7 @@ impl Inner {
             committer: Committer::new(),
             index,
             outside: Registry::default(),
+            layer_completed: Notify::new(),
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
             refused_bytes: AtomicU64::new(0),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, SignedBatch, TaskId, VersionId};
 use tokio::sync::oneshot;
 
+use super::containerd::new_layers::name_of_new_layer;
 use super::entry::Opening;
 use super::writer::{Job, Part};
 use super::{About, PutError, Store};
@@ -168,6 +169,9 @@ impl Store {
         if let Some(entry) = self.inner().entry(task) {
             entry.set_complete();
             self.inner().committer.touch(&entry, 0);
+            if name_of_new_layer(&entry).is_some() {
+                self.inner().layer_completed.notify_one();
+            }
         }
     }
 

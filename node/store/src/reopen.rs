@@ -85,7 +85,7 @@ pub(super) fn reopen(
         }
         if is_lent && found.have.is_empty() {
             inner.committer.schedule_removal(found.task);
-        } else if is_long_enough(&path, &found) {
+        } else if is_long_enough(&path, &found) || forget_own_blocks(&inner, &path, &mut found) {
             if !restore(&inner, &mut found, &mut tasks) {
                 unreachable.insert(found.task);
             }
@@ -111,6 +111,16 @@ pub(super) fn reopen(
         moved: BTreeMap::new(),
     };
     Ok((inner, lock, stored))
+}
+
+/// Leaves a task whose own file is too short to its outside file, and returns whether it has one. A crash leaves such a task
+/// just after the copy has given way. A held task has the spare index instead.
+fn forget_own_blocks(inner: &Inner, path: &Path, found: &mut Indexed) -> bool {
+    if inner.catalog().is_held(found.task) || !record::exists(path) {
+        return false;
+    }
+    (found.have, found.record.complete) = (BlockSet::new(), false);
+    true
 }
 
 /// Whether the digests of all blocks are there.

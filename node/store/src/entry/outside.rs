@@ -30,7 +30,9 @@ pub(crate) struct OutsideFile {
     pub(crate) is_unreachable: bool,
     /// Whether it was opened by the cache's own hard link, because it has lost its name.
     pub(crate) is_only_linked: bool,
-    /// The path in its record. For a reference, that and the file are synced.
+    /// The path in its record, as of the last check.
+    pub(crate) recorded_as: Option<PathBuf>,
+    /// The path with which a held reference and its record were synced.
     pub(crate) synced_as: Option<PathBuf>,
     /// How it looked when its content was last known to be right, and at the last check.
     pub(crate) verified: Option<Look>,
@@ -75,6 +77,7 @@ impl OutsideFile {
             is_changed: false,
             is_unreachable: false,
             is_only_linked: false,
+            recorded_as: None,
             synced_as: None,
         }
     }
@@ -263,7 +266,10 @@ impl Entry {
         outside.blocks = digests.keys().copied().collect();
         outside.blocks.subtract(&written);
         outside.digests = digests;
-        state.fresh = None;
+        if written.len() < count {
+            // A whole copy stays fresh, because it is about to be given up.
+            state.fresh = None;
+        }
         state.complete = written.len() + outside.blocks.len() == count;
         state.outside = Some(Box::new(outside));
         true

@@ -273,6 +273,14 @@ impl Store {
 }
 
 impl Inner {
+    /// Lets a file that matches a whole copy replace it as a reference. Blocking.
+    pub(crate) fn refer_to_match(&self, entry: &Arc<Entry>, found: Matched) {
+        if entry.generation == found.generation && entry.progress.borrow().is_whole() {
+            self.refer(entry, found.file, found.digests);
+            self.drop_own_copy(entry);
+        }
+    }
+
     fn keep_output(
         &self,
         entry: &Arc<Entry>,

@@ -23,6 +23,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 use tracing::{debug, info, warn};
 
 use super::identity::{Identity, may_be_planted};
+use crate::containerd::new_layers::finished_path;
 use crate::entry::{Custody, Digests, Entry, MAX_TWINS};
 use crate::files::{current_path, own_path, unlink};
 use crate::index::Indexed;
@@ -112,13 +113,13 @@ pub(super) fn update(entry: &Entry) {
     }
 }
 
-/// Like [`update`], if an output has been renamed since the last call. Blocking.
+/// Like [`update`], if a file has been renamed since the last call. Blocking.
 pub(super) fn follow(entry: &Entry) {
-    for output in entry.outside_files() {
-        let path = current_path(&output.file).ok();
-        if path != output.synced_as || !exists(&entry.path) {
+    for outside in entry.outside_files() {
+        let path = current_path(&outside.file).ok();
+        if path != outside.recorded_as || !exists(&entry.path) {
             update(entry);
-            entry.update_outside(&output.file, |it| it.synced_as = path);
+            entry.update_outside(&outside.file, |it| it.recorded_as = path);
         }
     }
 }
@@ -200,7 +201,14 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
     };
     let (mut is_reference, mut is_modified, mut failure) = (false, false, None);
     for record in all_of(&entry.path).take_while(|it| it[0].exists()) {
-        let (_, custody) = path_of(&fs::read(&record[0]).unwrap_or_default());
+        let (path, custody) = path_of(&fs::read(&record[0]).unwrap_or_default());
+        if let Some(path) = finished_path(&entry, &path).filter(|_| custody.is_reference()) {
+            // After a failure, the file is not found.
+            let _ = save(
+                &record[0],
+                &[REFERENCE_MARK, path.as_os_str().as_encoded_bytes()].concat(),
+            );
+        }
         let link = record[2].clone();
         is_reference |= custody.is_reference();
         let known = Identity::decode(&fs::read(&record[1]).unwrap_or_default());

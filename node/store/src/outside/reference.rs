@@ -374,7 +374,12 @@ impl Inner {
         Ok(entry)
     }
 
-    fn refer(&self, entry: &Arc<Entry>, file: File, digests: BTreeMap<BlockIndex, BlockDigest>) {
+    pub(super) fn refer(
+        &self,
+        entry: &Arc<Entry>,
+        file: File,
+        digests: BTreeMap<BlockIndex, BlockDigest>,
+    ) {
         if entry.adopt_outside(file, digests, Custody::Referenced) {
             record::update(entry);
             entry.close_idle();
@@ -384,7 +389,7 @@ impl Inner {
     }
 
     /// Frees the space that a task has in the cache beside a whole outside file, unless it is in use or held. Blocking.
-    pub(super) fn drop_own_copy(&self, entry: &Arc<Entry>) {
+    pub(crate) fn drop_own_copy(&self, entry: &Arc<Entry>) {
         let (task, has_blocks) = (entry.task, entry.written_bytes() > 0);
         let is_protected = self.catalog().is_protected(task);
         if is_protected || !has_blocks && !self.catalog().is_evictable(task) {

@@ -141,6 +141,21 @@ impl Store {
         }
     }
 
+    /// Copies the references that the next process may not find: deleted files, and new layers, which an engine may discard
+    /// once it has unpacked them.
+    async fn copy_passing(&self, entries: &[Arc<Entry>]) {
+        for entry in entries {
+            let may_pass = entry.is_fresh() || entry.is_outside_deleted();
+            if entry.reference_count() > 0
+                && may_pass
+                && !self.is_held(entry.task)
+                && self.inner().is_worth_copying(entry)
+            {
+                self.copy_outside(entry.task).await;
+            }
+        }
+    }
+
     /// Queues the blocks of unfinished outputs for the cache, because the next process cannot open a nameless file.
     /// Also records where referenced files are, which may have been renamed, and copies those that could be lost.
     #[doc(hidden)]
@@ -165,6 +180,7 @@ impl Store {
                 self.recall(entry, 0..u64::MAX, &AtomicU64::new(0)).await;
             }
             self.copy_unlinked().await;
+            self.copy_passing(&entries).await;
         };
         if timeout(MAX_STOP_TIME, recall).await.is_err() {
             info!(
@@ -236,6 +252,8 @@ impl Inner {
                     {
                         // This follows a rename. After a failure, the next check tries again.
                         let _ = record::sync(&entry);
+                    } else {
+                        record::follow(&entry);
                     }
                     self.drop_own_copy(&entry);
                     continue;

@@ -21,7 +21,7 @@ fn sh(host: &Host, script: &str) -> String {
     done.stdout
 }
 
-/// The node leaves a file alone for its first minute.
+/// The node leaves a file alone for its first minute, unless it has a copy.
 fn age_layers(host: &Host) {
     sh(host, &format!("touch -d '1 hour ago' {BLOBS}/*"));
 }
@@ -110,4 +110,34 @@ fn an_image_from_before_dfnode_costs_no_layer() {
     wait_until("the deleted layers are closed", || {
         !holds_a_layer_open(cluster.node_mut(0))
     });
+}
+
+#[test]
+fn a_pulled_layer_is_kept_once_and_outlives_its_image() {
+    let Some(_turn) = share_turn(&[&engines::PROGRAMS[..], &registries::PROGRAMS].concat()) else {
+        return;
+    };
+    let mut lab = Lab::new(2, Shape::Unshaped, Shape::Unshaped);
+    let registries = Registries::open(&mut lab);
+    let storage = registries.storage();
+    let image = storage.image("private/old", storage.layers(32, &[6_000_000, 1_000_000]));
+    let mut cluster =
+        proxy_nodes::start(&lab, &[("DFNODE_CONTAINERD_ROOT", "/var/lib/containerd")]);
+    let [mut first, mut second] = [0, 1].map(|it| Engines::new(&lab.hosts()[it], Way::Mirror));
+    first.pull(Client::Ctr, IMAGE, Some(ALICE)).unwrap();
+    // The scan for older layers would not take these before the wait has run out.
+    let postpone = format!("touch -d '30 seconds' {BLOBS}/*");
+    sh(&lab.hosts()[0], &postpone);
+    let node = cluster.node_mut(0);
+    wait_until("no layer is kept twice", || cache_bytes(node) < 100_000);
+    wait_until("the layers' final names", || holds_a_layer_open(node));
+
+    first.remove_images();
+    wait_until("the deleted layers are closed", || {
+        !holds_a_layer_open(node)
+    });
+    registries.forget();
+    let pulled = second.pull(Client::Cri, IMAGE, Some(ALICE));
+    assert_eq!(pulled.unwrap(), image.id());
+    assert!(registries.blob_bytes(&image) < image.wire_bytes() / 100);
 }

@@ -1,5 +1,7 @@
 //! Tasks whose content lies in containerd's files.
 
+mod new_layers;
+
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::PathBuf;
@@ -24,6 +26,7 @@ struct Scene {
 
 struct Layer {
     task: TaskId,
+    digest: Digest,
     path: PathBuf,
     blocks: Vec<Bytes>,
 }
@@ -54,7 +57,12 @@ impl Scene {
         fs::write(&path, blocks.concat()).unwrap();
         backdate(&path);
         let task = TaskId::of_digest(&digest);
-        Layer { task, path, blocks }
+        Layer {
+            task,
+            digest,
+            path,
+            blocks,
+        }
     }
 
     fn scanner(&self, root: Option<&Path>) -> (Scanner, watch::Receiver<Layers>) {
@@ -81,7 +89,10 @@ impl Scene {
 
     /// Stores a download of `layer` that has these blocks.
     async fn cache(&self, layer: &Layer, blocks: &[Bytes]) -> Meta {
-        let meta = meta(Some(SIXTEEN), "one");
+        let meta = Meta {
+            digest: Some(layer.digest.clone()),
+            ..meta(Some(SIXTEEN), "one")
+        };
         let reserved = self.store.reserve(layer.task, &meta, About::default());
         reserved.await.unwrap();
         for (block, bytes) in (0..).map(BlockIndex).zip(blocks) {
