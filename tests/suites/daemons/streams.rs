@@ -201,7 +201,8 @@ fn further_callers_stream_from_the_first_output() {
 
 #[test]
 fn a_stream_stores_again_once_there_is_room() {
-    let cluster = Cluster::start(&[""]);
+    // The simulated disk is only the cache's.
+    let cluster = Cluster::start(&["no-hard-links = true"]);
     let [node] = cluster.each();
     let content = noise(1, 30_000_000);
     let url = cluster

@@ -31,6 +31,14 @@ impl Entry {
         }
     }
 
+    /// Has the cache take the blocks of a finished output, like those of an abandoned draft.
+    pub(crate) fn abandon_output(&self) {
+        let mut state = self.lock();
+        if let Some(outside) = (state.outside.as_mut()).filter(|it| it.custody == Custody::Kept) {
+            outside.custody = Custody::Abandoned;
+        }
+    }
+
     /// Lets go of an output or an abandoned draft with its blocks. Returns whether the task has no outside file then.
     pub(crate) fn leave_output(&self) -> bool {
         let mut state = self.lock();

@@ -100,7 +100,7 @@ pub(crate) enum Custody {
     Placing,
     /// The caller relies on the blocks in its draft.
     Sealed,
-    /// The caller has no further use for its draft.
+    /// The caller has no further use for its draft, or the store will not rely on its output.
     Abandoned,
     /// The file has its name, and belongs to the caller.
     Kept,

@@ -14,6 +14,8 @@ pub enum Fallback {
     FileSystem,
     /// The draft is not an empty or verified file that is preallocated, or cannot be written.
     Unsuitable,
+    /// The node could not open the output again after a restart, and it is small enough to be copied.
+    Unreachable,
     /// Another caller wants the file too.
     SecondCaller,
     /// The store holds as many outside files as it may.
@@ -31,6 +33,7 @@ impl Fallback {
             Self::NotOffered => "not-offered",
             Self::FileSystem => "file-system",
             Self::Unsuitable => "unsuitable",
+            Self::Unreachable => "unreachable",
             Self::SecondCaller => "second-caller",
             Self::TooMany => "too-many",
             Self::Unfinished => "unfinished",

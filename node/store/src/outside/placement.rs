@@ -1,6 +1,6 @@
 //! Writes a task's blocks into a caller's draft instead of the cache.
 //!
-//! A daemon writes a whole file of at least 64 MiB straight into the draft of its only caller, if that is on
+//! A daemon writes a whole file of at least 16 MiB straight into the draft of its only caller, if that is on
 //! the cache's file system (ext4, XFS or tmpfs). `large_outputs` counts why it did not. `node/api/src/get/output.rs`
 //! describes the exchange. Before `get` names the draft, it flushes any holes that the kernel has left on disk.
 //!
@@ -12,6 +12,7 @@
 //! | event | the store |
 //! |---|---|
 //! | `get` succeeds | releases the reservation, and within a second the blocks that arrived before the draft; evicts the least recently used output at their limit |
+//! | the daemon cannot open an output below 64 MiB by its path | copies all blocks, because a restart would lose them |
 //! | another local caller comes | copies the blocks that it wants into the cache |
 //! | the output is deleted, or `get` fails | copies all blocks, within the quota, and closes the file |
 //! | the node stops | copies from drafts for at most 10 s |
@@ -29,6 +30,7 @@ use std::{fmt, io, thread};
 use rustix::fs::{OFlags, fcntl_getfl, fstatfs, statfs};
 
 use super::fallback::Fallback;
+use super::reader::MIN_LARGE_BYTES;
 use super::{Descriptor, record};
 use crate::Store;
 use crate::entry::Entry;
@@ -126,6 +128,14 @@ impl Invitation {
 }
 
 impl Inner {
+    /// Whether the cache should take the content of a finished output, because the next process could not open it.
+    /// Blocking.
+    fn wants_own_copy(&self, entry: &Entry) -> bool {
+        !self.outside.writes_once()
+            && entry.whole_bytes() < MIN_LARGE_BYTES
+            && record::open_output(entry).is_err()
+    }
+
     /// Whether a task has an outside file on another file system than the cache's. Blocks briefly.
     pub(super) fn is_on_other_disk(&self, entry: &Entry) -> bool {
         let Some(device) = entry.outside_device() else {
@@ -176,13 +186,19 @@ impl Placement {
     /// the file from being executed. Blocking.
     ///
     /// # Errors
-    /// If it is another file, or the cache has taken over a part of the download.
+    /// If it is another file, or the cache takes over some of the download.
     pub fn keep(self, output: Descriptor) -> Result<(), Fallback> {
         let entry = &self.0.entry;
         let device = entry.outside_device().ok_or(Fallback::Unfinished)?;
         let output = output.on_device(device).ok_or(Fallback::Unfinished)?;
-        let (draft, fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
+        // The upkeep releases the reservation of a kept output.
+        let has_room = !entry.is_part();
+        let (draft, mut fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
         record::update(entry);
+        if has_room && self.0.inner.wants_own_copy(entry) {
+            entry.abandon_output();
+            fallback.get_or_insert(Fallback::Unreachable);
+        }
         self.0.inner.park(entry);
         for _ in 0..MAX_CLOSE_WAITS {
             if Arc::strong_count(&draft) == 1 {

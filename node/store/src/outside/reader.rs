@@ -15,7 +15,9 @@ use crate::writer::{Job, Part};
 use crate::{Progress, Store};
 
 /// Smaller outputs are copies of the cache file.
-pub(super) const MIN_OUTPUT_BYTES: u64 = 64 * 1024 * 1024;
+const MIN_OUTPUT_BYTES: u64 = 16 * 1024 * 1024;
+/// From this length on, an output gets no copy in the cache even if a restart would lose it, and so evicts nothing.
+pub(super) const MIN_LARGE_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes that are recalled between two waits for the writers.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 /// An output is a copy if the cache has more than its length divided by this.

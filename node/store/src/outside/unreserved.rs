@@ -18,7 +18,7 @@ use dfnode_tracker::BlockIndex;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::reader::MIN_OUTPUT_BYTES;
+use super::reader::MIN_LARGE_BYTES;
 use crate::entry::{BlockLocation, Entry};
 use crate::inner::Inner;
 use crate::writer::{Job, Part};
@@ -46,7 +46,7 @@ impl Inner {
             Wanted::Output | Wanted::Whole => return self.admit(entry, None),
         }
         // A second copy beyond the quota could take the room of the caller's next output.
-        let is_small = length < MIN_OUTPUT_BYTES && length <= self.limits_for(entry).cache_bytes;
+        let is_small = length < MIN_LARGE_BYTES && length <= self.limits_for(entry).cache_bytes;
         let wants_copy = (is_small || self.has_unused(length)) && !self.is_short_for_many(length);
         let is_optional = self.outside.writes_once() || entry.resumable().is_some();
         if wants_copy && !is_optional && self.admit(entry, None).is_ok() {
@@ -89,7 +89,7 @@ impl Inner {
 
     /// Whether second copies of small outputs like this one could take the room of those that begin with it.
     fn is_short_for_many(&self, length: u64) -> bool {
-        length < MIN_OUTPUT_BYTES
+        length < MIN_LARGE_BYTES
             && self.config().spare_bytes.is_some()
             && self.free_bytes() < 2 * OUTPUTS_AT_ONCE * length
     }

@@ -46,8 +46,9 @@ impl Store {
         let inner = Arc::clone(self.inner());
         let orphans = spawn_blocking(move || inner.check_outside()).await;
         for entry in orphans.unwrap_or_default() {
-            let is_gone =
-                !entry.has_empty_outside() && !entry.outside_files().iter().any(|it| it.is_changed);
+            let is_gone = !entry.has_empty_outside()
+                && (entry.custody() != Some(Custody::Abandoned) || !has_name(&entry))
+                && !entry.outside_files().iter().any(|it| it.is_changed);
             let is_protected = self.inner().catalog().is_protected(entry.task);
             let is_taken = if is_protected {
                 self.copy_outside(entry.task).await

@@ -139,7 +139,7 @@ fn get_and_daemon_interoperate_across_releases() {
     let Some(_turn) = share_turn(&["nginx"]) else {
         return;
     };
-    // From 64 MiB on, the daemon and `get` share the output file.
+    // At this size, the daemon and `get` share the output file.
     let content = noise(1, 68_000_000);
     let digest = sha256(&content);
     for released in Released::each() {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use dfnode_tests::checks::output;
 use dfnode_tests::disks::Disk;
 use dfnode_tests::files::sha256_of;
+use dfnode_tests::wait::wait_until;
 
 use super::scene::{LENGTH, Scene};
 use super::{EXTRA_COPY, Fault};
@@ -17,7 +18,10 @@ fn largest(folder: PathBuf) -> PathBuf {
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let entry = entry.unwrap();
-            let about = entry.metadata().unwrap();
+            // The record of the output may just have been deleted.
+            let Ok(about) = entry.metadata() else {
+                continue;
+            };
             if about.is_dir() {
                 folders.push(entry.path());
             } else {
@@ -28,10 +32,22 @@ fn largest(folder: PathBuf) -> PathBuf {
     files.into_iter().max().unwrap().1
 }
 
+/// Deletes the output of the host with index `place`, and returns the file in which the cache then has the content.
+fn cache_file(scene: &Scene<'_>, place: usize) -> PathBuf {
+    let node = &scene.cluster.nodes()[place];
+    fs::remove_file(output(node)).unwrap();
+    let file = || largest(node.data().to_owned());
+    wait_until("the copy in the cache", || {
+        sha256_of(&file()).map(|hex| format!("sha256:{hex}")) == Some(scene.digest())
+    });
+    file()
+}
+
 /// Downloads the file again on the host with index `place`, and checks it.
 fn get_again(scene: &mut Scene<'_>, place: usize) {
     let node = &scene.cluster.nodes()[place];
-    fs::remove_file(output(node)).unwrap();
+    // It may be gone already.
+    let _ = fs::remove_file(output(node));
     let done = node.get(scene.url(), &output(node)).run();
     assert_eq!(done.code, Some(0), "{done:#?}\n{}", node.log());
     let got = sha256_of(&output(node)).map(|hex| format!("sha256:{hex}"));
@@ -71,7 +87,7 @@ pub(super) fn faults() -> Vec<Fault> {
             "a cached file is altered on disk and asked for again",
         )
         .then(|scene| {
-            let file = largest(scene.cluster.nodes()[4].data().to_owned());
+            let file = cache_file(scene, 4);
             let mut bytes = fs::read(&file).unwrap();
             bytes[LENGTH / 2] ^= 1;
             fs::write(&file, bytes).unwrap();
@@ -82,7 +98,7 @@ pub(super) fn faults() -> Vec<Fault> {
             "a cached file is deleted and asked for again",
         )
         .then(|scene| {
-            fs::remove_file(largest(scene.cluster.nodes()[4].data().to_owned())).unwrap();
+            fs::remove_file(cache_file(scene, 4)).unwrap();
             get_again(scene, 4);
         }),
         Fault::new(

@@ -124,6 +124,40 @@ fn an_output_serves_after_a_restart() {
 }
 
 #[test]
+fn a_medium_file_is_written_once_if_the_node_can_open_it() {
+    on_one_disk(|scene| {
+        let content = noise(74, 20_000_000);
+        scene.origin.publish("medium", &content);
+        let url = scene.origin.url("medium");
+        let get = |scene: &OneDisk<'_>, script: &str| {
+            let mut get = scene.node.host().command("unshare");
+            get.args(["--mount", "sh", "-ec", script, "sh"]);
+            get.arg(scene.node.program())
+                .arg(&url)
+                .arg(scene.node.data());
+            get.current_dir(scene.path(""));
+            Job::new(get).run().expect_success(script);
+        };
+        let plain = r#"env -i "$1" get "$2" --data "$3" --local-limit=40M -o"#;
+        get(scene, &format!("{plain} out"));
+        expect_outcome(&scene.node, "written-once");
+        wait_until("one copy", || cache_bytes(&scene.node) < content.len() / 2);
+
+        // The path leads to the output only in the caller's own namespace, as in a container.
+        scene.node.forget(&url);
+        let hidden = format!("mkdir real seen; mount --bind real seen; {plain} seen/out");
+        get(scene, &hidden);
+        expect_outcome(&scene.node, "unreachable");
+        scene.node.restart_with(&[]);
+        let again = scene.node.get(&url, &scene.path("again")).run();
+        assert_eq!(summary(&again)["from_cache"], content.len());
+        for name in ["out", "real/out", "again"] {
+            assert!(fs::read(scene.path(name)).unwrap() == content);
+        }
+    });
+}
+
+#[test]
 fn the_flag_keeps_a_copy_in_the_cache() {
     on_one_disk(|scene| {
         scene.node.restart_with(&["--no-hard-links"]);
