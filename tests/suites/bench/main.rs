@@ -16,6 +16,7 @@ mod cache;
 mod catalogue;
 mod column;
 mod delta;
+mod disks;
 mod figures;
 mod files;
 mod flash_crowd;
@@ -77,6 +78,8 @@ enum Benchmark {
     Pair(pair::Plan),
     /// All hosts pull an image with docker at once: through the nodes, and directly.
     Pull(pull::Plan),
+    /// Hosts with slow disks get an image or a file: through the nodes, and directly. Needs cgroup v1.
+    Disks(disks::Plan),
     /// Hosts without room, and hosts with room, pull the layers of an image that another host has.
     NoRoom(no_room::Plan),
     /// Measures the latency that the proxy adds, and its throughput for cached blobs.
@@ -121,7 +124,7 @@ fn main() {
             .exit();
     }
     let programs = match &arguments.what {
-        Benchmark::Pull(_) | Benchmark::Proxy(_) => {
+        Benchmark::Pull(_) | Benchmark::Disks(_) | Benchmark::Proxy(_) => {
             [&engines::PROGRAMS[..], &registries::PROGRAMS].concat()
         }
         Benchmark::NoRoom(_) => registries::PROGRAMS.to_vec(),
@@ -159,6 +162,7 @@ fn main() {
         Benchmark::Pair(plan) => pair::measure(&plan),
         Benchmark::NoRoom(plan) => no_room::measure(&plan),
         Benchmark::Pull(plan) => pull::measure(&plan),
+        Benchmark::Disks(plan) => disks::measure(&plan),
         Benchmark::Proxy(plan) => proxy::measure(&plan),
         Benchmark::Idle(plan) => idle::measure(&plan),
         Benchmark::Bystanders(plan) => bystanders::measure(&plan),
