@@ -146,7 +146,7 @@ impl Versions {
 
     /// The sorted ids that the job's hold must have.
     pub(super) fn ids(&self, store: &Store, job: &Job) -> Vec<TaskId> {
-        let mut ids = Vec::new();
+        let mut ids = Vec::with_capacity(2 * job.files.len());
         for file in &job.files {
             if can_change(file) {
                 ids.push(version_id(file.task, self.of(file)));

@@ -71,7 +71,7 @@ impl Store {
             let _changing = inner.holds.changing();
             let old = inner.holds.saved().get(&id).cloned();
             if let Some(mut hold) = old {
-                hold.tasks = inner.holds.list_of(&tasks);
+                hold.tasks = inner.holds.list_of(tasks);
                 inner.enter_hold(hold);
             }
             Ok(())
@@ -92,7 +92,7 @@ impl Store {
 impl Inner {
     fn put_hold(&self, mut hold: Hold) -> io::Result<()> {
         let _changing = self.holds.changing();
-        hold.tasks = self.holds.list_of(&hold.tasks);
+        hold.tasks = self.holds.list_of(hold.tasks);
         let (old, count) = {
             let saved = self.holds.saved();
             (saved.get(&hold.id).cloned(), saved.len())
@@ -118,7 +118,7 @@ impl Inner {
                     tasks.push(*further);
                 }
             }
-            hold.tasks = self.holds.list_of(&tasks);
+            hold.tasks = self.holds.list_of(tasks.into());
             if self.put_hold(hold.clone()).is_err() {
                 self.enter_hold(hold);
             }

@@ -130,13 +130,16 @@ impl Ledger {
             .collect()
     }
 
-    /// Sorts `tasks`. Holds of the same content share one list.
-    fn list_of(&self, tasks: &[TaskId]) -> Arc<[TaskId]> {
-        let mut tasks = tasks.to_vec();
-        tasks.sort_unstable();
-        tasks.dedup();
+    /// Sorts `tasks`. Holds of the same content share one list, which is the holder's own if that is sorted.
+    fn list_of(&self, mut tasks: Arc<[TaskId]>) -> Arc<[TaskId]> {
+        if !tasks.is_sorted_by(|one, next| one < next) {
+            let mut sorted = tasks.to_vec();
+            sorted.sort_unstable();
+            sorted.dedup();
+            tasks = sorted.into();
+        }
         let saved = self.saved();
-        let same = saved.values().find(|it| *it.tasks == *tasks);
-        same.map_or_else(|| tasks.into(), |it| Arc::clone(&it.tasks))
+        let same = saved.values().find(|it| it.tasks == tasks);
+        same.map_or(tasks, |it| Arc::clone(&it.tasks))
     }
 }

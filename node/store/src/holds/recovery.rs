@@ -34,7 +34,7 @@ pub(crate) fn load(inner: &Inner, is_upgrade: bool) -> io::Result<bool> {
     for id in file::ids(&inner.folder)? {
         match file::read(&inner.folder, &id) {
             Ok(mut hold) => {
-                hold.tasks = inner.holds.list_of(&hold.tasks);
+                hold.tasks = inner.holds.list_of(hold.tasks);
                 inner.enter_hold(hold);
             }
             Err(error) => {
@@ -63,7 +63,7 @@ pub(crate) fn load(inner: &Inner, is_upgrade: bool) -> io::Result<bool> {
             kind: HoldKind::Unknown,
             owner: 0,
             payload: Vec::new(),
-            tasks: inner.holds.list_of(&tasks),
+            tasks: inner.holds.list_of(tasks.into()),
         };
         let written = file::write(&inner.folder, &hold);
         inner.enter_hold(hold);
