@@ -2,6 +2,8 @@
 //!
 //! The bytes are stored at the block's final offset, so they need no extra space. The block does not count as written,
 //! so readers do not see it. The index keeps a hash to verify the bytes after a restart.
+//!
+//! While blocks go into a caller's draft, partial ones stay in memory, because the task's own file must not grow.
 
 use std::os::unix::fs::FileExt;
 
@@ -49,9 +51,9 @@ impl Entry {
         true
     }
 
-    /// Marks a partial block as being written and returns its offset, or `None` if it must not be written.
+    /// Marks a partial block as being written and returns its offset, or `None` if it is not wanted or stays in memory.
     fn begin_partial_write(&self, block: BlockIndex, bytes: &Bytes) -> Option<u64> {
-        let mut state = self.lock();
+        let state = &mut *self.lock();
         let range = state.meta.layout.range_of(block);
         // A stream's last block ends at the end of the file, so stray bytes would extend it.
         let fits = state.meta.layout.length().is_some()
@@ -60,16 +62,33 @@ impl Entry {
         let progress = self.progress.borrow();
         let is_wanted = state.stage == Stage::Ready
             && progress.failure.is_none()
-            && !state.outside.as_ref().is_some_and(|it| it.is_placing())
             && !state.pending.contains_key(&block)
             && !progress.written.contains(block);
-        (fits && is_wanted && state.writing.insert(block)).then_some(range.start)
+        if !fits || !is_wanted {
+            return None;
+        }
+        if let Some(outside) = &mut state.outside {
+            outside.begun.remove(&block);
+            if outside.is_placing() {
+                if outside.begun.len() >= MAX_BEGUN {
+                    outside.begun.pop_first();
+                }
+                if !outside.holds(block) {
+                    outside.begun.insert(block, bytes.clone());
+                }
+                return None;
+            }
+        }
+        state.writing.insert(block).then_some(range.start)
     }
 
     /// Reads a partial block if it still matches its hash. Blocking.
     pub(crate) fn read_begun(&self, block: BlockIndex) -> Option<Bytes> {
         let (begun, start) = {
             let state = self.lock();
+            if let Some(bytes) = state.outside.as_ref().and_then(|it| it.begun.get(&block)) {
+                return Some(bytes.clone());
+            }
             let begun = state.begun.get(&block)?.clone();
             (begun, state.meta.layout.range_of(block).start)
         };

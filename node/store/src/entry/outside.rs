@@ -127,6 +127,8 @@ pub(super) struct Outside {
     pub(super) digests: BTreeMap<BlockIndex, BlockDigest>,
     /// The blocks that a waiting caller has in its draft, recalled ones included.
     placed: BlockSet,
+    /// The partial blocks that were kept while the draft was written.
+    pub(super) begun: BTreeMap<BlockIndex, Bytes>,
     /// Why the placing ended early.
     fallback: Option<Fallback>,
     /// Whether the file is a new output that also has all blocks of the task's own file, and no other reader has used
@@ -144,6 +146,7 @@ impl Outside {
             blocks: BlockSet::new(),
             digests: BTreeMap::new(),
             placed: BlockSet::new(),
+            begun: BTreeMap::new(),
             fallback: None,
             has_early_blocks: false,
             resumable: None,
@@ -202,6 +205,7 @@ impl Outside {
         if self.custody != Custody::Referenced {
             self.digests.remove(&block);
         }
+        self.begun.remove(&block);
         self.blocks.remove(block)
     }
 }

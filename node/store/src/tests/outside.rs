@@ -393,3 +393,18 @@ async fn an_unused_draft_is_closed_at_once() {
     caller.placement.withdraw();
     assert!(!entry.has_outside());
 }
+
+#[tokio::test]
+async fn a_block_of_a_draft_can_be_resumed() {
+    let scene = Scene::new();
+    let (store, version, block) = (&scene.store, scene.meta.version, BlockIndex(3));
+    let _caller = scene.caller(task(1)).await;
+    let beginning = scene.block(3).slice(..100);
+    let kept = store.keep_begun(task(1), version, block, beginning.clone());
+    kept.await;
+    assert_eq!(store.begun(task(1), version, block).await, Some(beginning));
+    let own = store.open_file(task(1)).unwrap();
+    assert_eq!(own.metadata().unwrap().len(), 0);
+    scene.put(task(1), 3..4).await;
+    assert_eq!(store.begun(task(1), version, block).await, None);
+}
