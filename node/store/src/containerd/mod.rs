@@ -6,10 +6,11 @@
 //! hashes one at a time at 100 MB/s, the largest first, and tries the same file again only after an hour. A layer that
 //! containerd has just got from this node does not wait (`new_layers.rs`).
 
+pub(crate) mod layout;
 pub(crate) mod new_layers;
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirEntry, File};
+use std::fs::{self, DirEntry};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::MetadataExt as _;
@@ -21,26 +22,23 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES, TaskId};
-use rustix::fs::{Mode, OFlags, open};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
+pub use self::layout::BLOBS_FOLDER;
+use self::layout::{MAX_LISTED_FILES, open_blob};
 pub use self::new_layers::replace_new_layers;
 use crate::Store;
 use crate::outside::HashedFile;
 
-/// The folder of the layers, within containerd's root.
-pub const BLOBS_FOLDER: &str = "io.containerd.content.v1.content/blobs/sha256";
 /// How often the folder is listed.
 const SCAN_INTERVAL: Duration = Duration::from_secs(5);
 /// The same on a tight disk, for [`RECENT_USE_MS`] after a download. The cache gives up its copy of a layer at once there,
 /// so peers need containerd's, however young it is.
 const TIGHT_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 const RECENT_USE_MS: u64 = 10_000;
-/// The limit on the files that one scan looks at.
-const MAX_LISTED_FILES: usize = 65_536;
 /// Smaller files are manifests, or cost the registry less to send once than to prove to every host.
 const MIN_LAYER_BYTES: u64 = MAX_SMALL_FILE_BYTES + 1;
 /// Younger files are left alone, because containerd may be set to delete each layer once it is unpacked.
@@ -208,11 +206,6 @@ impl Scanner {
 
 async fn hash(path: PathBuf, limit: &Limiter) -> io::Result<HashedFile> {
     HashedFile::of(spawn_blocking(move || open_blob(&path)).await??, limit).await
-}
-
-fn open_blob(path: &Path) -> io::Result<File> {
-    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(open(path, flags, Mode::empty())?.into())
 }
 
 /// Returns the state of the folder, and its layers that are not offered. Ends the references to layers elsewhere, and to

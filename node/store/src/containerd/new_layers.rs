@@ -4,24 +4,22 @@
 //! that sync can outlast the copy's freshness, so the store takes the file as soon as it has its length and its blocks
 //! match. From then on it is a reference like any other: if containerd deletes it, the cache takes the content back.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_tracker::{Digest, TaskId};
 use tokio::time::sleep;
 
-use super::{BLOBS_FOLDER, MAX_LISTED_FILES, MIN_LAYER_BYTES, open_blob};
+use super::MIN_LAYER_BYTES;
+use super::layout::{BLOBS_FOLDER, INGEST_FOLDER, name_of, open_blob, unfinished_layers};
 use crate::Store;
 use crate::entry::{Custody, Entry};
 use crate::outside::Refusal;
 
-/// The folder of the layers that containerd is writing, within its root.
-pub(crate) const INGEST_FOLDER: &str = "io.containerd.content.v1.content/ingest";
 /// How often containerd's files are looked for while a copy is fresh.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -79,14 +77,6 @@ pub(crate) fn name_of_new_layer(entry: &Entry) -> Option<String> {
     name_of(entry)
 }
 
-fn name_of(entry: &Entry) -> Option<String> {
-    let digest = entry.meta().digest?;
-    match &digest {
-        Digest::Sha256(sum) if TaskId::of_digest(&digest) == entry.task => Some(hex::encode(sum)),
-        Digest::Sha256(_) | Digest::Blake3(_) | Digest::Md5(_) => None,
-    }
-}
-
 /// Returns the copies for which containerd has a file of their length, or `None` if no copy can get one. Blocking.
 fn look(store: &Store, root: &Path) -> Option<Vec<(Arc<Entry>, File, Pair)>> {
     let (inner, blobs) = (store.inner(), root.join(BLOBS_FOLDER));
@@ -120,25 +110,4 @@ fn look(store: &Store, root: &Path) -> Option<Vec<(Arc<Entry>, File, Pair)>> {
         }
     }
     Some(found)
-}
-
-/// The files that containerd is writing, by the names that they will get. Blocking.
-fn unfinished_layers(root: &Path) -> BTreeMap<String, PathBuf> {
-    let folders = fs::read_dir(root.join(INGEST_FOLDER)).into_iter().flatten();
-    let named = |folder: PathBuf| {
-        // It reads like `k8s.io/7/layer-sha256:NAME`.
-        let reference = fs::read_to_string(folder.join("ref")).ok()?;
-        let (_, name) = reference.rsplit_once("sha256:")?;
-        Some((name.to_owned(), folder.join("data")))
-    };
-    let folders = folders.take(MAX_LISTED_FILES).flatten();
-    folders.filter_map(|it| named(it.path())).collect()
-}
-
-/// Where containerd has moved the task's layer, if `path` was its unfinished file and is gone. Blocks briefly.
-pub(crate) fn finished_path(entry: &Entry, path: &Path) -> Option<PathBuf> {
-    let mut folders = path.ancestors().skip(2);
-    let (ingest, root) = (folders.next()?, folders.nth(1)?);
-    let is_moved = ingest.ends_with(INGEST_FOLDER) && !path.exists();
-    is_moved.then_some(root.join(BLOBS_FOLDER).join(name_of(entry)?))
 }

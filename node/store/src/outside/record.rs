@@ -23,7 +23,7 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 use tracing::{debug, info, warn};
 
 use super::identity::{Identity, may_be_planted};
-use crate::containerd::new_layers::finished_path;
+use crate::containerd::layout::finished_path;
 use crate::entry::{Custody, Digests, Entry, MAX_TWINS};
 use crate::files::{current_path, own_path, unlink};
 use crate::index::Indexed;
