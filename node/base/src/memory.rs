@@ -6,6 +6,8 @@ use std::path::Path;
 const USUAL_BYTES: u64 = 1 << 30;
 /// The parts that wait for their turn may take the usable memory divided by this.
 const AHEAD_DIVISOR: u64 = 8;
+/// The files whose sync waits may take the usable memory divided by this.
+const UNSYNCED_DIVISOR: u64 = 4;
 /// A file in flight holds a few blocks of up to 4 MiB, and a socket's buffers.
 const BYTES_PER_FILE: u64 = 32 << 20;
 const MIN_FILES: usize = 8;
@@ -15,6 +17,12 @@ const MAX_FILES: usize = 64;
 /// The memory for bytes that have come from sources before their turn.
 pub fn read_ahead_bytes() -> u64 {
     usable_bytes() / AHEAD_DIVISOR
+}
+
+/// The memory for files whose sync waits. The kernel cannot free their pages quickly, and may kill a process instead.
+#[doc(hidden)]
+pub fn unsynced_bytes() -> u64 {
+    usable_bytes() / UNSYNCED_DIVISOR
 }
 
 /// How many files a job or a volume transfers at once in the beginning.

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
-use dfnode_tracker::{BlockDigest, BlockIndex, Meta, TaskId, VersionId};
+use dfnode_base::memory;
+use dfnode_tracker::{BlockDigest, BlockIndex, MAX_SMALL_FILE_BYTES, Meta, TaskId, VersionId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -166,6 +167,7 @@ impl Inner {
     /// Reserves space for a new entry and creates its file. Blocking.
     pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: Wanted) {
         let made = self.admit_for(entry, wanted).and_then(|()| {
+            self.limit_fresh(entry, memory::unsynced_bytes);
             entry.create_file().map_err(|error| ReserveError::Io {
                 why: error.to_string(),
             })
@@ -185,6 +187,19 @@ impl Inner {
                 debug!(task = %entry.task, %error, "cannot reserve space in the cache");
                 self.remove_generation(entry.task, Some(entry.generation), error);
             }
+        }
+    }
+
+    /// Ends the freshness of a new entry unless all fresh files fit into `room` bytes of memory. Blocking.
+    pub(super) fn limit_fresh(&self, entry: &Entry, room: fn() -> u64) {
+        let is_too_much = || {
+            let room = room();
+            let catalog = self.catalog();
+            let fresh = catalog.open_entries().filter(|it| it.is_fresh());
+            fresh.map(|it| it.charge()).sum::<u64>() > room
+        };
+        if entry.grows() || entry.whole_bytes() > MAX_SMALL_FILE_BYTES && is_too_much() {
+            entry.end_fresh();
         }
     }
 

@@ -5,7 +5,8 @@
 //! every block is compared with its digest after a restart.
 //!
 //! A version with neither a validator nor a digest is never fresh, because it could not be fetched again. A held file
-//! stops being fresh at its next commit, because its holder waits for the sync.
+//! stops being fresh at its next commit, because its holder waits for the sync. Fresh files must fit into a quarter of the
+//! usable memory, so one of unknown length is not fresh either.
 //!
 //! A *small* file has a validator and at most 256 KiB. Its sync would cost more than its download, so once it is whole
 //! and signed, the kernel writes it back. Only a holder syncs such files, many at a time (`holds/secure.rs`).

@@ -124,6 +124,19 @@ async fn a_replaced_block_is_synced_even_after_a_restart() {
 }
 
 #[tokio::test]
+async fn fresh_files_fit_into_memory() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, meta) = (open(folder.path()).store, meta(Some(SIXTEEN), "\"a\""));
+    for (task, fits) in [(task(1), true), (task(2), false)] {
+        fill_signed(&store, task, &meta).await;
+        let entry = store.inner().entry(task).unwrap();
+        store.inner().limit_fresh(&entry, || SIXTEEN);
+        store.flush().await;
+        assert_eq!(is_unsynced(&store, task), fits);
+    }
+}
+
+#[tokio::test]
 async fn waiting_files_are_bounded() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
