@@ -151,7 +151,7 @@ impl Task {
             return;
         }
         self.dispute = Dispute::default();
-        // A source that has changed the length of named content may have been mended, so that is no mismatch of its own.
+        // A changed source does not prove that named content has a wrong digest: it may have corrected its answer.
         let is_named = self.wish.is_some_and(|wish| wish.named.is_some());
         let failure = if failure == SourceFailure::Changed && !is_named {
             TaskFailure::WrongDigest
