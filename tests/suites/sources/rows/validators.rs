@@ -111,7 +111,8 @@ pub(super) const ROWS: &[Row] = &[
         "the file",
         "AnInsomniacy/aria2-next#46",
         Downloads {
-            copies: [2.6, 4.6, 3.6],
+            // At worst the first response and five attempts at its last sixth arrive whole, before each client's own copy.
+            copies: [2.85, 4.85, 3.85],
             ..Downloads::of(|it| {
                 let tag = format!("\"{}\"", it.turn);
                 it.ranged(&[("ETag", &tag)])
