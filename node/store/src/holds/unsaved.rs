@@ -4,7 +4,6 @@
 //! hold*. It prevents eviction and `rm` alike. Only root and operators see an offered file in listings, because its
 //! address lets anybody read it, and the command may still fail.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -18,7 +17,8 @@ use crate::inner::Inner;
 #[derive(Default)]
 pub struct UnsavedHold {
     inner: Option<Arc<Inner>>,
-    tasks: BTreeSet<TaskId>,
+    /// A set would need much more memory. Each entry counts in the catalog, and duplicates go before the list grows.
+    tasks: Vec<TaskId>,
     against: Against,
 }
 
@@ -27,7 +27,7 @@ impl UnsavedHold {
     pub const fn new(against: Against) -> Self {
         Self {
             inner: None,
-            tasks: BTreeSet::new(),
+            tasks: Vec::new(),
             against,
         }
     }
@@ -39,12 +39,19 @@ impl UnsavedHold {
         hold
     }
 
-    /// Holds a task, unless it does so already.
+    /// Holds a task.
     pub fn add(&mut self, store: &Store, task: TaskId) {
         let inner = self.inner.get_or_insert_with(|| Arc::clone(store.inner()));
-        if self.tasks.insert(task) {
-            inner.catalog().add_unsaved(task, self.against);
+        if self.tasks.len() == self.tasks.capacity() {
+            self.tasks.sort_unstable();
+            for pair in self.tasks.windows(2).filter(|pair| pair[0] == pair[1]) {
+                inner.catalog().remove_unsaved(pair[0], self.against);
+            }
+            self.tasks.dedup();
+            self.tasks.reserve(self.tasks.len());
         }
+        self.tasks.push(task);
+        inner.catalog().add_unsaved(task, self.against);
     }
 
     /// Whether it holds nothing.
@@ -71,5 +78,26 @@ impl fmt::Debug for UnsavedHold {
 impl Drop for UnsavedHold {
     fn drop(&mut self) {
         self.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::open;
+
+    #[tokio::test]
+    async fn repeated_tasks_take_no_room_and_are_all_let_go() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(folder.path()).store;
+        let tasks = [1, 2, 3].map(|byte| TaskId::from_bytes([byte; 32]));
+        let mut hold = UnsavedHold::new(Against::Removal);
+        for task in tasks.iter().cycle().take(1000) {
+            hold.add(&store, *task);
+        }
+        assert!(hold.tasks.capacity() < 20);
+        assert_eq!(tasks.map(|task| store.is_promised(task)), [true; 3]);
+        hold.clear();
+        assert_eq!(tasks.map(|task| store.is_promised(task)), [false; 3]);
     }
 }

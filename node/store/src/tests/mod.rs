@@ -75,7 +75,7 @@ fn config() -> StoreConfig {
     }
 }
 
-fn open(folder: &Path) -> Opened {
+pub(crate) fn open(folder: &Path) -> Opened {
     Store::open(folder, config()).expect("opens")
 }
 
