@@ -8,7 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::failure_streak::FailureStreak;
 use super::registrants::Registrant;
-use super::slow_readers::Rates;
+use super::slow_readers::{LatestRate, Rates};
 use crate::blocks::BlockSet;
 use crate::message::{Extent, Lease, ReadDetail};
 use crate::meta::{Meta, SourceFailure};
@@ -67,6 +67,7 @@ pub(super) struct OpenLease {
     pub(super) began: Now,
     /// The byte count at `began`. Only later bytes count towards the rate.
     pub(super) bytes_at_begin: u64,
+    pub(super) latest_rate: LatestRate,
     /// When the source last sent data, or else when the lease was granted.
     pub(super) last_data_at: Now,
     /// Whether the lease was granted before the version was known.
@@ -128,6 +129,7 @@ impl OpenLease {
     /// Starts to measure the rate, from the first report with data.
     pub(super) const fn begin_rating(&mut self, now: Now, bytes: u64) {
         (self.began, self.bytes_at_begin, self.paused) = (now, bytes, Duration::ZERO);
+        self.latest_rate = LatestRate::starting(now, bytes);
     }
 }
 
@@ -208,6 +210,7 @@ impl Leases {
                 bytes: 0,
                 began: now,
                 bytes_at_begin: 0,
+                latest_rate: LatestRate::starting(now, 0),
                 last_data_at: now,
                 is_probe,
                 is_cut: false,

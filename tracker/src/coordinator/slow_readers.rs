@@ -27,6 +27,8 @@ const RATED_BYTES: u64 = 1 << 20;
 const RATED_TIME: Duration = Duration::from_secs(1);
 /// The median covers this many of the latest reads.
 const MAX_RATES: usize = 16;
+/// A read's latest rate covers at least this time, which spans two regular reports.
+const LATEST_RATE_TIME: Duration = Duration::from_millis(400);
 
 /// The time to read `bytes` at a rate of `done` bytes per `took`.
 fn time_for(bytes: u64, done: u64, took: Duration) -> Duration {
@@ -56,6 +58,38 @@ impl Rates {
     }
 }
 
+/// How fast one read has been lately. That is far above its average once it has opened further connections.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LatestRate {
+    /// The beginning of the running measurement, and the read's bytes at that time.
+    since: (Now, u64),
+    /// The bytes and the duration of the last one.
+    measured: Option<(u64, Duration)>,
+}
+
+impl LatestRate {
+    pub(super) const fn starting(now: Now, bytes: u64) -> Self {
+        Self {
+            since: (now, bytes),
+            measured: None,
+        }
+    }
+
+    fn note(&mut self, now: Now, bytes: u64) {
+        let took = now.saturating_since(self.since.0);
+        if took >= LATEST_RATE_TIME {
+            self.measured = Some((bytes.saturating_sub(self.since.1), took));
+            self.since = (now, bytes);
+        }
+    }
+
+    /// How long `bytes` take at this rate.
+    pub(super) fn time_for(&self, bytes: u64) -> Option<Duration> {
+        let (done, took) = self.measured?;
+        Some(time_for(bytes, done, took))
+    }
+}
+
 impl OpenLease {
     /// Bytes received since the reader first reported data.
     const fn rated_bytes(&self) -> u64 {
@@ -66,10 +100,11 @@ impl OpenLease {
 impl Leases {
     /// Records the rate of a read that has reported.
     pub(super) fn note_rate(&mut self, now: Now, id: u64) {
-        let is_flowing = |out: &&OpenLease| out.ended.is_none() && out.rated_bytes() > 0;
-        let Some(out) = self.out.get(&id).filter(is_flowing) else {
+        let is_flowing = |out: &&mut OpenLease| out.ended.is_none() && out.rated_bytes() > 0;
+        let Some(out) = self.out.get_mut(&id).filter(is_flowing) else {
             return;
         };
+        out.latest_rate.note(now, out.bytes);
         let (bytes, took) = (out.rated_bytes(), out.running_time(now));
         if bytes >= RATED_BYTES || took >= RATED_TIME {
             self.rates.note(id, bytes, took);

@@ -8,8 +8,8 @@
 //! Private content is halved instead, so that all requests start while tokens are valid.
 //!
 //! A lease is split if four pieces remain or the rest would take long. Both hosts would read the same blocks of a lease
-//! that ends within two seconds, so such a lease stays whole. Nothing is taken over until some read has run for a second,
-//! and in its own first second a read counts as being as fast as the fastest.
+//! that ends within two seconds, at its average or its latest rate, so such a lease stays whole. Nothing is taken over
+//! until some read has run for a second, and in its own first second a read counts as being as fast as the fastest.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -137,10 +137,13 @@ impl Leases {
             .saturating_sub(meta.layout.blocks_per_piece())
             .min(rest);
         let (done, rest) = (done.saturating_add(ahead), rest - ahead);
-        let at_own_rate = age(out) * rest / done;
-        let at_best_rate = self.least_time(u64::from(rest) * u64::from(meta.layout.block_bytes()));
-        let at_best_rate = at_best_rate.filter(|_| is_new(out));
-        at_own_rate.min(at_best_rate.unwrap_or(Duration::MAX)) < MIN_SPLIT_TIME + self.response_time
+        let rest_bytes = u64::from(rest) * u64::from(meta.layout.block_bytes());
+        let at_average_rate = Some(age(out) * rest / done);
+        let at_latest_rate = out.latest_rate.time_for(rest_bytes);
+        let at_best_rate = self.least_time(rest_bytes).filter(|_| is_new(out));
+        let times = [at_average_rate, at_latest_rate, at_best_rate];
+        let is_soon = |time| time < MIN_SPLIT_TIME + self.response_time;
+        times.into_iter().flatten().any(is_soon)
     }
 
     /// How many blocks ahead of a lease's reader another host must start when it takes over.
@@ -176,6 +179,32 @@ mod tests {
         assert!(table.next_run(now, LIMITS, &meta, &hosts[1]).is_some());
         table.leases.out.get_mut(&1).expect("the lease").bytes = 48 << 20;
         assert_eq!(table.next_run(now, LIMITS, &meta, &hosts[1]), None);
+    }
+
+    /// Whether a lease of 64 MiB is split after its reader has reported these MiB, one figure for each second.
+    fn is_split_after(reports: &[u64]) -> bool {
+        let (mut table, meta, hosts) = of_layer(64 << 20, 2, true);
+        let extent = Extent::Blocks {
+            meta: meta.clone(),
+            run: 0..meta.layout.blocks().expect("a length"),
+        };
+        let (leases, mut now) = (&mut table.leases, NOW);
+        leases.insert_lease(NOW, hosts[0], Lease { id: 1, extent }, 0);
+        for mib in reports {
+            now = now + Duration::from_secs(1);
+            let out = leases.out.get_mut(&1).expect("the lease");
+            out.bytes = mib << 20;
+            out.done_to = meta.layout.block_at(out.bytes).expect("a block").0;
+            leases.note_rate(now, 1);
+        }
+        leases.touch_all(now);
+        table.next_run(now, LIMITS, &meta, &hosts[1]).is_some()
+    }
+
+    #[test]
+    fn a_reader_that_has_sped_up_keeps_its_lease() {
+        assert!(is_split_after(&[8, 16, 24, 32, 40]));
+        assert!(!is_split_after(&[4, 8, 12, 26, 40]));
     }
 
     /// The eighth of a 64 MiB file at which another host takes over, if it does.
