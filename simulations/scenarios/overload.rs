@@ -43,6 +43,11 @@ fn slow_blocks_share_their_messages() {
 }
 
 #[test]
+fn files_that_share_a_link_gather_their_blocks() {
+    check(&[971]);
+}
+
+#[test]
 fn a_starved_crowd_costs_one_copy() {
     let mut plan = Rollout::new(12, vec![Work::files(1, 8_000_000, 1)], 1);
     plan.slowdown = Some(Slowdown {

@@ -28,10 +28,8 @@ const RUN_HAVE_BATCH: Duration = Duration::from_millis(20);
 /// The batching delay for blocks that a neighbour does not need urgently.
 const LAZY_HAVE_DELAY: Duration = Duration::from_millis(100);
 /// The number of neighbours, from a random offset, that get an urgent `Have` immediately. The others get the block from
-/// these or learn of it later.
+/// these or learn of it later. The number shrinks to one while blocks are slow.
 const URGENT_FANOUT: usize = 6;
-/// That number shrinks to this while blocks are slow.
-const MIN_URGENT_FANOUT: usize = 2;
 /// The batching delay for a neighbour that is not downloading. It uses `Have` only to prioritize its uploads.
 const SEEDER_HAVE_DELAY: Duration = Duration::from_millis(500);
 /// This many blocks are advertised without further delay. On a fast link a holder would otherwise suggest blocks that
@@ -134,10 +132,13 @@ impl Session {
     /// Follows the host's stretch and its rate. The rate of a download that has just begun means nothing yet.
     pub(super) fn update_stretch(&mut self, cx: &Context<'_>) {
         let now = cx.now;
-        (self.stretch, self.gathering) = (cx.stretch(), cx.stretch());
+        self.stretch = cx.stretch();
+        (self.block_stretch, self.gathering) = (self.stretch, self.stretch);
         if now - self.began >= RATED_AFTER {
             let rate = cx.slots.busiest(now).rate(now).max(cx.races.rate(now));
-            self.gathering = self.stretch.at_rate(rate);
+            let files = 1 + u64::from(cx.slots.busy_besides(now, &self.task));
+            self.block_stretch = self.stretch.at_rate(rate);
+            self.gathering = self.stretch.at_rate(rate / files);
         }
     }
 
@@ -165,7 +166,7 @@ impl Session {
         } else {
             let first = cx.rng.below(partners.len() as u64);
             partners.rotate_left(usize::try_from(first).unwrap_or(0));
-            (URGENT_FANOUT / self.gathering.factor() as usize).max(MIN_URGENT_FANOUT)
+            (URGENT_FANOUT / self.gathering.factor() as usize).max(1)
         };
         let mut advertised = 0;
         for peer in partners {

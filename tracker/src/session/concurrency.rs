@@ -35,6 +35,8 @@ const WEAK_AFTER: Duration = Duration::from_millis(500);
 const MIN_SAMPLE_BLOCKS: u32 = 48;
 /// Offers that take this much longer than the fastest one wait in a queue.
 const QUEUE_DELAY: Duration = Duration::from_millis(10);
+/// With faster answers, one open offer at a time moves even the smallest blocks at over 100 Mbit/s.
+const NEAR_ANSWER: Duration = Duration::from_millis(2);
 /// The initial estimate of the offer latency.
 const FIRST_ANSWER: Duration = Duration::from_millis(4);
 
@@ -86,6 +88,11 @@ impl Concurrency {
     /// Whether this node's messages wait in a queue. Distance alone delays all of them alike.
     pub(super) fn is_queued(&self) -> bool {
         self.answer.saturating_sub(self.least_answer) >= QUEUE_DELAY
+    }
+
+    /// Whether answers are late by distance alone, so that a link is filled only with several open offers.
+    pub(super) fn is_only_distant(&self) -> bool {
+        self.least_answer >= NEAR_ANSWER && !self.is_queued()
     }
 
     /// The task's limit on concurrent transfers per direction. It grows with the number of partners.

@@ -133,7 +133,9 @@ pub(crate) struct Session {
     sent: Tally,
     /// The host's stretch at the last tick. It applies to all periods and timeouts of the session.
     stretch: Stretch,
-    /// The stretch of delays that gather blocks into one message. It also grows if blocks are few because links are slow.
+    /// The stretch of waits for a block. It also grows if links are slow.
+    block_stretch: Stretch,
+    /// The stretch of delays that gather blocks into one message. It also grows if other files take most of the link.
     gathering: Stretch,
     transfer_time: Duration,
     /// How long the last upload took.
@@ -184,6 +186,7 @@ impl Session {
             next_offer_id: 0,
             sent: Tally::default(),
             stretch: Stretch::CALM,
+            block_stretch: Stretch::CALM,
             gathering: Stretch::CALM,
             transfer_time: Duration::from_millis(100),
             upload_time: Duration::ZERO,

@@ -58,7 +58,7 @@ impl Session {
     /// How long this node waits for its turn with its neighbours before a stall begins. The coordinator could only name more.
     pub(crate) fn turn_time(&self) -> Duration {
         if self.is_supplied() {
-            self.gathering.period(TURN_TIME)
+            self.block_stretch.period(TURN_TIME)
         } else {
             Duration::ZERO
         }

@@ -178,7 +178,7 @@ impl Session {
         let least = self
             .stretch
             .timeout(MIN_HEDGE)
-            .max(self.gathering.period(MIN_HEDGE));
+            .max(self.block_stretch.period(MIN_HEDGE));
         let hedge = (self.transfer_time * HEDGE_FACTOR).max(least);
         match self.wanted.get(&block).map(Vec::as_slice) {
             Some([one]) => {

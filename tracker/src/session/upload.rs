@@ -105,8 +105,8 @@ impl Session {
             .pool(class)
             .max()
             .min(self.uploads_within_limit(cx));
-        // Offers that wait in a queue together are mostly declined together.
-        let offers_singly = !self.gathering.is_calm() && self.concurrency.is_queued();
+        // While blocks are slow, offers that are open together are mostly declined together.
+        let offers_singly = !self.gathering.is_calm() && !self.concurrency.is_only_distant();
         let willing: Vec<(&PeerId, &Neighbour)> = self
             .peers
             .iter()
