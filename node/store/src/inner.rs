@@ -167,7 +167,6 @@ impl Inner {
     /// Reserves space for a new entry and creates its file. Blocking.
     pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: Wanted) {
         let made = self.admit_for(entry, wanted).and_then(|()| {
-            self.limit_fresh(entry, memory::unsynced_bytes);
             entry.create_file().map_err(|error| ReserveError::Io {
                 why: error.to_string(),
             })
@@ -190,7 +189,7 @@ impl Inner {
         }
     }
 
-    /// Ends the freshness of a new entry unless all fresh files fit into `room` bytes of memory. Blocking.
+    /// Ends the freshness of an entry unless all fresh files fit into `room` bytes of memory. Blocking.
     pub(super) fn limit_fresh(&self, entry: &Entry, room: fn() -> u64) {
         let is_too_much = || {
             let room = room();
@@ -198,7 +197,8 @@ impl Inner {
             let fresh = catalog.open_entries().filter(|it| it.is_fresh());
             fresh.map(|it| it.charge()).sum::<u64>() > room
         };
-        if entry.grows() || entry.whole_bytes() > MAX_SMALL_FILE_BYTES && is_too_much() {
+        let is_large = entry.whole_bytes() > MAX_SMALL_FILE_BYTES;
+        if entry.grows() || is_large && entry.is_fresh() && is_too_much() {
             entry.end_fresh();
         }
     }
@@ -213,6 +213,7 @@ impl Inner {
         let part = part.filter(|part| *part < rest);
         self.make_room(entry, part.unwrap_or(rest))?;
         entry.set_part(part.is_some());
+        self.limit_fresh(entry, memory::unsynced_bytes);
         Ok(())
     }
 

@@ -75,7 +75,7 @@ impl Store {
     /// `bytes` start at the beginning of the block and replace any earlier partial data. They need no extra space, and
     /// are dropped when the whole block arrives or the task is removed. Returns once they are in the file; the index
     /// follows within a second. Silently does nothing if the block is already stored, the version's length is unknown,
-    /// or the write fails.
+    /// or the write fails. While blocks go into a caller's draft, the bytes stay in memory, and a crash loses them.
     pub async fn keep_begun(
         &self,
         task: TaskId,

@@ -28,7 +28,7 @@ const RUN_HAVE_BATCH: Duration = Duration::from_millis(20);
 /// The batching delay for blocks that a neighbour does not need urgently.
 const LAZY_HAVE_DELAY: Duration = Duration::from_millis(100);
 /// The number of neighbours, from a random offset, that get an urgent `Have` immediately. The others get the block from
-/// these or learn of it later. The number shrinks to one while blocks are slow.
+/// these or learn of it later. The number is divided by the stretch of gathering.
 const URGENT_FANOUT: usize = 6;
 /// The batching delay for a neighbour that is not downloading. It uses `Have` only to prioritize its uploads.
 const SEEDER_HAVE_DELAY: Duration = Duration::from_millis(500);

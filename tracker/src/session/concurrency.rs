@@ -90,7 +90,8 @@ impl Concurrency {
         self.answer.saturating_sub(self.least_answer) >= QUEUE_DELAY
     }
 
-    /// Whether answers are late by distance alone, so that a link is filled only with several open offers.
+    /// Whether answers are late by distance alone, so that only several open offers fill a link. That is assumed until
+    /// the first answer.
     pub(super) fn is_only_distant(&self) -> bool {
         self.least_answer >= NEAR_ANSWER && !self.is_queued()
     }

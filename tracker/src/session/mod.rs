@@ -135,7 +135,7 @@ pub(crate) struct Session {
     stretch: Stretch,
     /// The stretch of waits for a block. It also grows if links are slow.
     block_stretch: Stretch,
-    /// The stretch of delays that gather blocks into one message. It also grows if other files take most of the link.
+    /// The stretch of the delays before a `Have` or a repeated offer. It follows the host's rate divided by its busy files.
     gathering: Stretch,
     transfer_time: Duration,
     /// How long the last upload took.

@@ -137,6 +137,18 @@ async fn fresh_files_fit_into_memory() {
 }
 
 #[tokio::test]
+async fn a_file_of_unknown_length_may_not_fit() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path()).store;
+    for (task, length) in [(task(1), Some(SIXTEEN)), (task(2), None)] {
+        let reserved = store.reserve(task, &meta(length, "\"a\""), About::default());
+        reserved.await.unwrap();
+        let is_fresh = store.inner().entry(task).unwrap().is_fresh();
+        assert_eq!(is_fresh, length.is_some());
+    }
+}
+
+#[tokio::test]
 async fn waiting_files_are_bounded() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
