@@ -8,11 +8,14 @@
 )]
 
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::{ambient, simulated, text, trusted_path};
+
+/// Writes the content of a file.
+pub type Content<'a> = &'a dyn Fn(&mut dyn Write) -> io::Result<()>;
 
 /// Reads a file. More than `limit` bytes is an error, because dfnode cannot have written such a file.
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
@@ -39,7 +42,7 @@ pub fn open(path: &Path) -> io::Result<File> {
 
 /// Creates `path` with mode 0600 unless it exists. Returns whether it was created.
 pub fn create(path: &Path, bytes: &[u8]) -> io::Result<bool> {
-    let draft = write_draft(path, bytes)?;
+    let draft = write_draft(path, bytes.len(), &|out| out.write_all(bytes))?;
     // Linking never replaces a file, so if two processes race, one wins and both read its file.
     let linked = std::fs::hard_link(&draft, path);
     let cleaned = std::fs::remove_file(&draft);
@@ -52,7 +55,12 @@ pub fn create(path: &Path, bytes: &[u8]) -> io::Result<bool> {
 
 /// Atomically replaces `path` with a file of mode 0600.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let draft = write_draft(path, bytes)?;
+    replace_with(path, bytes.len(), &|out| out.write_all(bytes))
+}
+
+/// Like [`replace`], for `length` bytes that need not all be in memory.
+pub fn replace_with(path: &Path, length: usize, content: Content<'_>) -> io::Result<()> {
+    let draft = write_draft(path, length, content)?;
     if let Err(error) = std::fs::rename(&draft, path) {
         // Report the rename error, not a cleanup error.
         let _ = std::fs::remove_file(&draft);
@@ -74,18 +82,19 @@ pub fn write_in_place(file: &File, bytes: &[u8]) -> io::Result<()> {
     file.set_len(bytes.len() as u64)
 }
 
-fn write_draft(path: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
-    simulated::check_write(bytes.len())?;
+fn write_draft(path: &Path, length: usize, content: Content<'_>) -> io::Result<PathBuf> {
+    simulated::check_write(length)?;
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{:016x}", ambient::seed()));
     let draft = path.with_file_name(name);
-    let mut file = OpenOptions::new()
+    let file = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(&draft)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    if let Err(error) = written {
+    let mut out = BufWriter::new(&file);
+    let written = content(&mut out).and_then(|()| out.flush());
+    if let Err(error) = written.and_then(|()| file.sync_all()) {
         // Report the write error, not a cleanup error.
         let _ = std::fs::remove_file(&draft);
         return Err(error);

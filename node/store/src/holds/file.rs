@@ -46,17 +46,20 @@ pub(super) fn write(folder: &Path, hold: &Hold) -> io::Result<()> {
     if length > MAX_PAYLOAD_BYTES {
         return Err(io::Error::other("the description of a hold is too long"));
     }
-    let mut bytes = vec![VERSION, hold.kind as u8];
-    bytes.extend(hold.owner.to_le_bytes());
-    bytes.extend(length.to_le_bytes());
-    bytes.extend(&hold.payload);
-    bytes.reserve_exact(size_of_val(&*hold.tasks) + blake3::OUT_LEN);
-    for task in &*hold.tasks {
-        bytes.extend(task.as_bytes());
-    }
-    let hash = blake3::hash(&bytes);
-    bytes.extend(hash.as_bytes());
-    private_file::replace(&path_of(folder, &hold.id)?, &bytes)
+    let mut head = vec![VERSION, hold.kind as u8];
+    head.extend(hold.owner.to_le_bytes());
+    head.extend(length.to_le_bytes());
+    head.extend(&hold.payload);
+    let file_bytes = head.len() + size_of_val(&*hold.tasks) + blake3::OUT_LEN;
+    private_file::replace_with(&path_of(folder, &hold.id)?, file_bytes, &|out| {
+        let mut hasher = blake3::Hasher::new();
+        let tasks = hold.tasks.iter().map(|task| &task.as_bytes()[..]);
+        for part in std::iter::once(&head[..]).chain(tasks) {
+            hasher.update(part);
+            out.write_all(part)?;
+        }
+        out.write_all(hasher.finalize().as_bytes())
+    })
 }
 
 /// Reads a hold. Damage is [`ErrorKind::InvalidData`].
