@@ -25,8 +25,8 @@ pub(crate) struct Facts {
     pub(crate) length: u64,
     /// Without login, and with `…` for a query. It is for lists and blocks, and is never requested. Its fragment may mark it as public.
     pub(crate) url: String,
-    /// The shared file of which it is the next version.
-    pub(crate) base: Option<Address>,
+    /// The shared file of which it is the next version. Boxed, because few files have one.
+    pub(crate) base: Option<Box<Address>>,
 }
 
 impl File {
@@ -43,7 +43,7 @@ impl File {
             version,
             length,
             url,
-            base,
+            base: base.map(Box::new),
         }))
     }
 }
@@ -76,7 +76,7 @@ impl From<File> for Listed {
             hex::encode(file.version.as_bytes()),
             file.length,
             file.url.clone(),
-            file.base,
+            file.base.as_deref().copied(),
         )
     }
 }

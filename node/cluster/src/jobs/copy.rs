@@ -394,7 +394,7 @@ async fn replicate(
         url: file.url.parse().map_err(unreadable)?,
         wants_newest: held(jobs, job, file) == Some(Held::Other),
         offered: None,
-        base: file.base.map(|base| base.task()),
+        base: file.base.as_ref().map(|base| base.task()),
     };
     let began = Instant::now();
     let _permit = jobs.copies.acquire().await;

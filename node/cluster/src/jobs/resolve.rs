@@ -493,7 +493,8 @@ impl Access for JobAccess<'_> {
         let mut contents = Contents::default();
         for (part, fetch) in Box::pin(super::shares::parts_of(self.jobs, url.as_str())).await? {
             let mut file = File::of(fetch);
-            (file.entry.length, file.base) = (Some(part.length), part.base);
+            file.entry.length = Some(part.length);
+            file.base = part.base.as_deref().copied();
             contents.files.push(file);
         }
         Ok(contents)

@@ -184,7 +184,7 @@ pub(super) async fn parts_of(jobs: &Jobs, text: &str) -> Result<Vec<(File, Fetch
             ..file.url.parse().ok()?
         };
         let fetch = Fetch::new(address.url());
-        let fetch = match file.base {
+        let fetch = match &file.base {
             Some(base) => fetch.after(base.url()),
             None => fetch,
         };
