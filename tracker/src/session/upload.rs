@@ -96,6 +96,12 @@ impl Session {
         }
     }
 
+    /// Whether a neighbour gets its next offer only after an answer. While blocks are slow, offers that are open together
+    /// are mostly declined together.
+    fn offers_singly(&self) -> bool {
+        !self.gathering.is_calm() && !self.concurrency.is_only_distant()
+    }
+
     /// Picks the neighbour for the next offer: the one furthest behind among those with the fewest uploads from us.
     fn most_behind(&self, cx: &mut Context<'_>, class: Class) -> Option<PeerId> {
         let across = self.uploads_across() > 0;
@@ -105,8 +111,7 @@ impl Session {
             .pool(class)
             .max()
             .min(self.uploads_within_limit(cx));
-        // While blocks are slow, offers that are open together are mostly declined together.
-        let offers_singly = !self.gathering.is_calm() && !self.concurrency.is_only_distant();
+        let offers_singly = self.offers_singly();
         let willing: Vec<(&PeerId, &Neighbour)> = self
             .peers
             .iter()
@@ -295,6 +300,9 @@ impl Session {
             version: want.version,
             block: want.block,
         });
+        if is_first && self.offers_singly() {
+            self.offer(cx);
+        }
     }
 
     pub(crate) fn handle_decline(

@@ -220,8 +220,13 @@ fn a_repeated_request_uses_one_slot() {
         Some(offer.grant)
     });
     let newest = offers.next_back();
+    let before = cluster.sent.len();
     answer(&mut cluster, [reader, taker], newest);
-    assert_eq!(cluster.nodes[reader].uploads(), 1);
+    cluster.settle();
+    // The slot of the lost upload may serve another offer at once.
+    let is_offer = |(.., message): &&(_, _, _, Message)| matches!(message, Message::Offer(_));
+    let new_offers = cluster.sent[before..].iter().filter(is_offer).count();
+    assert_eq!(cluster.nodes[reader].uploads(), 1 + new_offers);
 }
 
 #[test]
