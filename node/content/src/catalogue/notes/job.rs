@@ -155,10 +155,11 @@ impl Subject {
         let (Some(own), Some(listing)) = (repository(&place), listing) else {
             return Ok(Vec::new());
         };
-        let survey = &match self.survey.take() {
+        let survey = match self.survey.take() {
             Some(survey) => survey,
             None => own.survey_job(&listing, sent.has_credentials()).await,
         };
+        let survey = &own.settle(&listing, survey, self.began).await;
         if let Some(why) = &survey.failure {
             warn!(url = %Redacted(&named.url), "some of a job's files count as private during an outage, because the hub has not answered for them: {why}");
         }

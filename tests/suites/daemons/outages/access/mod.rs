@@ -19,6 +19,7 @@ mod costs;
 mod ledger;
 mod play;
 mod refusals;
+mod rivals;
 mod story;
 mod world;
 

@@ -13,20 +13,18 @@ use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::closures::{AnswerTime, Closures, LISTED};
+use super::closures::{AnswerTime, Closures, LISTED, MIN_REFUSAL_AGE};
 use super::job_listing::{JobListing, NotedListing};
 use super::positions::Positions;
 use super::survey::Survey;
 use super::{Repository, text};
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
-use crate::catalogue::notes::topic::{MAX_TRANSIT, key_of};
+use crate::catalogue::notes::topic::key_of;
 
 /// The text by which a host claims a long check, after a random pause.
 const BEGUN: &str = "begun";
 const MAX_JITTER_MS: u64 = 500;
 const MAX_ATTEMPTS: usize = 3;
-/// Only ages order a check and the refusal of a single file. A check counts on all hosts if the refusal is this old.
-const MIN_REFUSAL_AGE: Duration = MAX_TRANSIT.saturating_add(Duration::from_secs(1));
 const MAX_CHECK_BYTES: usize = 2 * 1024 * 1024;
 /// The pause after a check, for each full round of its questions. Hugging Face allows an address ten requests a second.
 const PAUSE_PER_ROUND: Duration = Duration::from_secs(4);

@@ -8,10 +8,10 @@ use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Place};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::Repository;
-use super::closures::Closures;
+use super::closures::{Closures, MIN_REFUSAL_AGE};
 use super::job_listing::JobListing;
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
 
@@ -30,6 +30,8 @@ pub(crate) struct Survey {
     /// Whether it has listed the folder too.
     pub(super) is_listed: bool,
     pub(super) began: Instant,
+    /// When the last refusal before it is [old enough](MIN_REFUSAL_AGE). That may be when it began.
+    calm_at: Instant,
     /// The last refusal that these answers take into account.
     pub(super) closures: Closures,
     /// How many files it has asked for.
@@ -156,11 +158,13 @@ impl Repository {
         mut files: Vec<usize>,
     ) -> Survey {
         let closures = self.closures(Reach::Keepers).await;
+        let began = Instant::now();
         let mut survey = Survey {
             public: BTreeSet::new(),
             example: None,
             is_listed: false,
-            began: Instant::now(),
+            began,
+            calm_at: began + closures.files.time_until(MIN_REFUSAL_AGE),
             closures,
             questions: 0,
             failure: None,
@@ -237,5 +241,29 @@ impl Repository {
         let mut survey = self.survey(listing, folder, files).await;
         survey.is_listed |= !has_login && !listing.is_single();
         survey
+    }
+
+    /// Asks again for the public files, if the `survey` of a job came so soon after a refusal that some hosts might take
+    /// it for the earlier one. A job waits for that only shortly after it `began`, however many names it has.
+    #[dfnode_base::compiled_once]
+    pub(crate) async fn settle(
+        &self,
+        listing: &JobListing,
+        survey: Survey,
+        began: Instant,
+    ) -> Survey {
+        let calm_at = survey.calm_at.min(began + MIN_REFUSAL_AGE);
+        if calm_at <= survey.began || survey.public.is_empty() || survey.failure.is_some() {
+            return survey;
+        }
+        sleep_until(calm_at).await;
+        let folder = survey.is_listed.then_some(&listing.place);
+        let public = survey.public.iter().copied().collect();
+        let again = self.survey(listing, folder, public).await;
+        if again.failure.is_none() {
+            again
+        } else {
+            survey
+        }
     }
 }
