@@ -53,13 +53,17 @@ impl PartialEq for List {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Page {
+pub(crate) struct Page {
     earlier: Option<ListId>,
     files: Vec<File>,
     notes: Vec<JobNote>,
 }
 
 impl Page {
+    pub(crate) fn text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
     /// The id of the list that ends with this page, whose text is `text`.
     fn id(&self, text: &str) -> ListId {
         let earlier = self.earlier.as_ref().map_or(0, |it| it.bytes);
@@ -74,27 +78,26 @@ pub(crate) fn digest_of(page: &str) -> String {
     blake3::hash(page.as_bytes()).to_string()
 }
 
-/// Returns the texts of the pages that add `files` and `notes` to a list, and the id of the result.
+/// Returns the digests and pages that add `files` and `notes` to a list, and the id of the result.
 pub(crate) fn pages(
     mut list: Option<ListId>,
     files: &[File],
     notes: &[JobNote],
-) -> (Vec<String>, Option<ListId>) {
+) -> (Vec<(String, Page)>, Option<ListId>) {
     let limit = MAX_PAGE_BYTES - MIN_PAGE_BYTES;
     let of_files = divide(files, limit).map(|it| (it.to_vec(), Vec::new()));
     let of_notes = divide(notes, limit).map(|it| (Vec::new(), it.to_vec()));
-    let mut texts = Vec::new();
+    let mut pages = Vec::new();
     for (files, notes) in of_files.chain(of_notes) {
         let page = Page {
-            earlier: list,
+            earlier: list.take(),
             files,
             notes,
         };
-        let text = serde_json::to_string(&page).unwrap_or_default();
-        list = Some(page.id(&text));
-        texts.push(text);
+        let id = list.insert(page.id(&page.text()));
+        pages.push((id.digest.clone(), page));
     }
-    (texts, list)
+    (pages, list)
 }
 
 /// The entries that list `items` in the record, with numbers from `first`.
@@ -205,6 +208,15 @@ mod tests {
         numbers
             .map(|it| serde_json::from_str(&text(it)).unwrap())
             .collect()
+    }
+
+    fn pages(
+        earlier: Option<ListId>,
+        files: &[File],
+        notes: &[JobNote],
+    ) -> (Vec<String>, Option<ListId>) {
+        let (pages, id) = super::pages(earlier, files, notes);
+        (pages.iter().map(|it| it.1.text()).collect(), id)
     }
 
     fn read(

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::entries::job::{Feed, Files, Spec, feed_key};
-use crate::entries::list::{self, FILES, List, ListId, Lists, MAX_PAGE_BYTES, NOTES, Reader};
+use crate::entries::list::{self, FILES, List, ListId, Lists, MAX_PAGE_BYTES, NOTES, Page, Reader};
 use crate::error::Error;
 
 const FOLDER: &str = "lists";
@@ -43,7 +43,23 @@ struct State {
     made: BTreeMap<String, Instant>,
     /// The digest of each page, with the time until which it stays in any case.
     pages: BTreeMap<String, Instant>,
-    unsaved: BTreeMap<String, String>,
+    unsaved: BTreeMap<String, Unsaved>,
+}
+
+/// A page that is not on disk yet.
+enum Unsaved {
+    Received(String),
+    /// It only points to its files. The texts of a long list would take as much memory as the list itself.
+    Made(Page),
+}
+
+impl Unsaved {
+    fn text(&self) -> String {
+        match self {
+            Self::Received(text) => text.clone(),
+            Self::Made(page) => page.text(),
+        }
+    }
 }
 
 /// The lists that a record names, as far as they fit their limits. All hosts with that record choose the same.
@@ -147,16 +163,16 @@ impl ListStore {
         (files, notes): (&Files, &[JobNote]),
     ) -> Result<Arc<List>, Error> {
         let is_first = earlier.is_none();
-        let (texts, id) = list::pages(earlier, files, notes);
+        let (made, id) = list::pages(earlier, files, notes);
         let id = id.filter(|id| wanted.has_room(&key, id)).ok_or_else(|| {
             let what = if key.starts_with(SHARE_PREFIX) { "shares" } else { "pins and running preheats" };
             Error::Failed(format!("the cluster's {what} have too many files together; end some, which `dfnode jobs` lists"))
         })?;
-        let pages: Vec<String> = texts.iter().map(|text| list::digest_of(text)).collect();
+        let pages: Vec<String> = made.iter().map(|it| it.0.clone()).collect();
         let mut reader = self.reader(&key, id.clone());
         let is_new = reader.wanted().is_some();
-        for text in texts.into_iter().filter(|_| is_new) {
-            self.add_page(text);
+        for (digest, page) in made.into_iter().filter(|_| is_new) {
+            self.add_unsaved(digest, Unsaved::Made(page));
         }
         let list = if is_new && is_first {
             Arc::new(List {
@@ -215,8 +231,8 @@ impl ListStore {
         let mut state = self.state.lock();
         let until = state.pages.get_mut(digest)?;
         *until = (Instant::now() + GRACE).max(*until);
-        if let Some(text) = state.unsaved.get(digest) {
-            return Some(text.clone());
+        if let Some(page) = state.unsaved.get(digest) {
+            return Some(page.text());
         }
         drop(state);
         let path = self.folder.join(digest);
@@ -229,9 +245,13 @@ impl ListStore {
     }
 
     pub(super) fn add_page(&self, text: String) {
-        let (digest, mut state) = (list::digest_of(&text), self.state.lock());
+        self.add_unsaved(list::digest_of(&text), Unsaved::Received(text));
+    }
+
+    fn add_unsaved(&self, digest: String, page: Unsaved) {
+        let mut state = self.state.lock();
         state.pages.insert(digest.clone(), Instant::now() + GRACE);
-        state.unsaved.insert(digest, text);
+        state.unsaved.insert(digest, page);
     }
 
     pub(super) fn is_saved(&self) -> bool {
@@ -247,7 +267,7 @@ impl ListStore {
         }
         let digests: Vec<_> = self.state.lock().unsaved.keys().cloned().collect();
         for digest in digests {
-            let text = self.state.lock().unsaved.get(&digest).cloned();
+            let text = self.state.lock().unsaved.get(&digest).map(Unsaved::text);
             private_file::replace(
                 &self.folder.join(&digest),
                 text.unwrap_or_default().as_bytes(),
