@@ -59,11 +59,11 @@ pub(crate) async fn enter_jobs(jobs: &Jobs) {
                     .get(&job.id)
                     .is_some_and(|it| !it.is_leaving)
         {
-            let files = job
-                .files
-                .iter()
-                .map(|it| (it.url.clone(), it.task, it.length))
-                .collect();
+            let files = job.files.clone();
+            let files = Box::new(move |at: usize| {
+                let file = files.get(at)?;
+                Some((file.url.clone(), file.task, file.length))
+            });
             Catalogue::of(&jobs.cx.node)
                 .saw_job(names_of(job), files, job.spec.created, !job.is_active())
                 .await;

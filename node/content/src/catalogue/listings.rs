@@ -10,39 +10,13 @@ use dfnode_source::hubs::{self, Place};
 use dfnode_source::{Entry as Listed, Page, is_web, normalize, served_at};
 use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
 use url::Url;
 
 use super::entry::{Entry, Form, Head, Item, Witness, below};
 use super::shelf::Shelf;
-use super::{Catalogue, images, marks};
+use super::{Catalogue, marks};
 use crate::target::{key_of_place, key_of_url};
 use crate::{Target, moved};
-
-/// What one name of a job stood for on the asking host.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Resolved {
-    /// Its [key](Target::key).
-    pub name: String,
-    /// The digest or the commit.
-    pub version: Option<String>,
-    /// The endpoint of the store or hub.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub source: String,
-    /// Whether the job may lack some of its files.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_filtered: bool,
-    /// Whether it was read without credentials.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_public: bool,
-    /// Whether the cluster has named the version, because the source was down.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_unconfirmed: bool,
-}
-
-/// The URL, the task and the length of a job's file.
-pub type JobFile = (String, TaskId, u64);
 
 impl Observer for Catalogue {
     fn listed<'a>(
@@ -177,136 +151,10 @@ impl Catalogue {
         })
         .await;
     }
-
-    /// Remembers the names of a job that began at `unix_ms`. The files of an image are known once its manifests are here.
-    /// A job that `has_ended` brings back nothing that was removed since.
-    #[dfnode_base::compiled_once]
-    pub async fn saw_job(
-        &self,
-        names: Vec<Resolved>,
-        files: Vec<JobFile>,
-        unix_ms: u64,
-        has_ended: bool,
-    ) {
-        self.with_disk(move |shelf, store| {
-            let is_removed = |name| has_ended && marks::is_removed_since(shelf, name, unix_ms);
-            let mut manifests = Vec::new();
-            for (url, task, _) in files.iter().filter(|it| it.0.contains("/manifests/")) {
-                let name = images::manifest_at(url).filter(|it| !is_removed(it.to_string()));
-                manifests
-                    .extend(name.filter(|name| images::adopt(shelf, store, name, *task).is_ok()));
-            }
-            let roots = images::roots(shelf, manifests);
-            let key = |(url, task, length): JobFile| {
-                Some((
-                    key_of_url(&url.split('#').next()?.parse().ok()?),
-                    task,
-                    length,
-                ))
-            };
-            let files: Vec<_> = files.into_iter().filter_map(key).collect();
-            for resolved in names {
-                let _ = match resolved.name.parse::<Target>() {
-                    Ok(target) if is_removed(target.top()) => Ok(()),
-                    Ok(Target::Image(name))
-                        if resolved.is_unconfirmed && images::by_digest(shelf, &name).is_some() =>
-                    {
-                        Ok(())
-                    }
-                    Ok(Target::Image(name)) => {
-                        // An older release names no digest.
-                        let mut own = roots
-                            .iter()
-                            .filter(|it| it.repository() == name.repository());
-                        let only = own.next().filter(|_| own.next().is_none());
-                        let digest = resolved
-                            .version
-                            .as_deref()
-                            .or_else(|| Some(only?.reference()))
-                            .filter(|it| !is_removed(name.at(it).to_string()));
-                        digest.map_or(Ok(()), |it| images::put_tag(shelf, &name, it, unix_ms))
-                    }
-                    Ok(target)
-                        if resolved
-                            .version
-                            .as_ref()
-                            .is_some_and(|it| is_removed(format!("{}@{it}", target.family()))) =>
-                    {
-                        Ok(())
-                    }
-                    Ok(target) => put_job(shelf, &target, &resolved, &files, unix_ms),
-                    Err(_) => Ok(()),
-                };
-            }
-        })
-        .await;
-    }
-
-    /// Describes a folder or a part of a model for the hosts of a job. `request` has its credentials and its endpoint.
-    pub fn describe(target: &Target, request: &Fetch) -> Resolved {
-        Resolved {
-            name: target.key(),
-            source: source_of(&request.url),
-            is_public: !request.has_credentials(),
-            ..Resolved::default()
-        }
-    }
-}
-
-fn put_job(
-    shelf: &Shelf,
-    target: &Target,
-    resolved: &Resolved,
-    files: &[JobFile],
-    unix_ms: u64,
-) -> io::Result<()> {
-    let witness = Witness {
-        source: Some(resolved.source.clone()),
-        user: None,
-        is_public: resolved.is_public,
-    };
-    let (mut name, mut listed) = (resolved.name.clone(), resolved.name.clone());
-    let item = |folder: &str, (key, task, length): &JobFile| Item {
-        path: relative(folder, key.clone()),
-        length: *length,
-        tasks: vec![*task],
-        is_optional: *length == 0,
-        ..Item::default()
-    };
-    if let Some(asked) = target.place() {
-        let place = asked.at(
-            resolved.version.as_ref().unwrap_or(&asked.revision),
-            &asked.path,
-        );
-        put_branch(shelf, &place, &asked.revision, &witness, unix_ms)?;
-        // The URLs of a job's files name no revision.
-        (name, listed) = (
-            key_of_place(&place),
-            key_of_place(&place.at(place.hub.default_revision(), &place.path)),
-        );
-        if let Some(file) = files.iter().find(|it| it.0 == listed) {
-            let top = key_of_place(&place.at(&place.revision, ""));
-            return shelf.add(
-                &Head::new(top, Form::Asked, &witness),
-                item(&target.family(), file),
-            );
-        }
-    }
-    let own = files.iter().filter(|it| below(&listed, &it.0).is_some());
-    let mut items = own.map(|file| item(&listed, file)).peekable();
-    if items.peek().is_none() {
-        return Ok(());
-    }
-    shelf.put_each(
-        &Head::new(name, Form::Job, &witness),
-        items,
-        !resolved.is_filtered,
-        unix_ms,
-    )
 }
 
 /// Notes that `branch` stood for the revision of `place`.
-fn put_branch(
+pub(super) fn put_branch(
     shelf: &Shelf,
     place: &Place,
     branch: &str,
@@ -367,7 +215,7 @@ fn tasks_of(request: &Fetch) -> Vec<TaskId> {
         .collect()
 }
 
-fn relative(folder: &str, key: String) -> String {
+pub(super) fn relative(folder: &str, key: String) -> String {
     let path = below(folder, &key).filter(|path| !path.contains("://"));
     path.map(str::to_owned).unwrap_or(key)
 }

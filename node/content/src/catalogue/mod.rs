@@ -4,7 +4,8 @@
 //! access to content. A lost entry costs a question to the source, so entries are not synced.
 //!
 //! - `entry` is the format, and `shelf` keeps the entries within their bounds.
-//! - `images` and `listings` write and read the entries of images, and of folders and models.
+//! - `images` and `listings` write and read the entries of images, and of folders and models. `jobs` writes those
+//!   of a job's names.
 //! - `marks` sets apart the images and models that were removed or only asked about.
 //! - `presence` says whether this host has all of a target, and `search` compares entries with the cache for that.
 //! - `rule` decides what a name means while its source is down.
@@ -41,6 +42,7 @@
 mod entry;
 mod groups;
 mod images;
+mod jobs;
 mod listings;
 mod marks;
 pub mod notes;
@@ -64,7 +66,7 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 pub use self::groups::{Group, Member};
-pub use self::listings::{JobFile, Resolved};
+pub use self::jobs::{JobFile, JobFiles, Resolved};
 pub(crate) use self::marks::OnlyLooking;
 pub use self::presence::look_for;
 pub use self::search::Presence;

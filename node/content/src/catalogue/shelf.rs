@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry, File};
-use std::io::{self, Write as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ impl Shelf {
         }
         entry::encode(items, &mut bytes)?;
         bytes.extend(is_whole.then_some(END));
-        if fs::read(&path).is_ok_and(|old| old == bytes) {
+        if has_bytes(&path, &bytes).unwrap_or(false) {
             return self
                 .append(&mut room, &path, &[], unix_ms.min(now))
                 .map(drop);
@@ -249,6 +249,20 @@ impl Shelf {
 
     fn files(&self) -> impl Iterator<Item = DirEntry> {
         children(&self.folder).flat_map(|shard| children(&shard.path()))
+    }
+}
+
+/// Whether a file has just these bytes. A long one is not read into memory.
+fn has_bytes(path: &Path, mut bytes: &[u8]) -> io::Result<bool> {
+    let mut file = BufReader::new(File::open(path)?);
+    loop {
+        let read = file.fill_buf()?;
+        let length = read.len();
+        match bytes.strip_prefix(read) {
+            Some(rest) if length > 0 => bytes = rest,
+            rest => return Ok(rest.is_some_and(<[u8]>::is_empty)),
+        }
+        file.consume(length);
     }
 }
 
