@@ -66,7 +66,9 @@ impl Holds {
             .map(|it| it.versions.clone());
         let tasks = Arc::clone(&kept.tasks);
         if let Some(store) = hooks.store() {
-            kept.tasks = versions.unwrap_or_default().ids(&store, job).into();
+            let ids = versions.unwrap_or_default().ids(&store, job);
+            let twin = self.kept.values().find(|it| *it.tasks == *ids);
+            kept.tasks = twin.map_or_else(|| ids.into(), |it| Arc::clone(&it.tasks));
         }
         let old = self.kept.get(&id).zip(self.receipts.get(&id));
         if old.is_some_and(|old| old.0.tasks == kept.tasks && old.1.is_like(&receipt)) {
@@ -78,9 +80,6 @@ impl Holds {
             let why = "cannot save the cluster's record; its disk is full, read-only or broken";
             Problem::NoRoom(why.to_owned())
         })?;
-        if let Some(twin) = self.kept.values().find(|it| it.tasks == kept.tasks) {
-            kept.tasks = Arc::clone(&twin.tasks);
-        }
         let written = hooks.put_hold(receipt.stamp(id, &kept, now)).await;
         written.map_err(|error| Problem::of_store(&error))?;
         hooks.retire_earlier(&tasks).await;

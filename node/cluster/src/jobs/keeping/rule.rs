@@ -81,15 +81,15 @@ pub(super) enum Reason {
 impl Kept {
     /// The hold of a listed job, taken `now`.
     pub(super) fn of(job: &Job, now: Instant) -> Self {
-        let mut tasks: Vec<_> = job.files.iter().map(|it| it.task).collect();
-        tasks.sort_unstable();
+        let mut tasks: Arc<[_]> = job.files.iter().map(|it| it.task).collect();
+        Arc::make_mut(&mut tasks).sort_unstable();
         let share = job.spec.share.as_deref().cloned();
         // Both times are the sharer's, so their difference is right whatever any clock says.
         let lifetime = share
             .as_ref()
             .map(|it| it.expires.saturating_sub(it.created));
         Self {
-            tasks: tasks.into(),
+            tasks,
             bytes: job.bytes,
             share,
             due: lifetime.and_then(|it| now.checked_add(Duration::from_millis(it))),
