@@ -135,7 +135,8 @@ pub(crate) struct Session {
     stretch: Stretch,
     /// The stretch of waits for a block. It also grows if links are slow.
     block_stretch: Stretch,
-    /// The stretch of the delays before a `Have` or a repeated offer. It follows the host's rate divided by its busy files.
+    /// How far `Have` messages and offers are gathered: their delays, their fanout, and whether offers go singly. It
+    /// follows the host's rate divided by its busy files.
     gathering: Stretch,
     transfer_time: Duration,
     /// How long the last upload took.

@@ -96,8 +96,8 @@ impl Session {
         }
     }
 
-    /// Whether a neighbour gets its next offer only after an answer. While blocks are slow, offers that are open together
-    /// are mostly declined together.
+    /// Whether a neighbour gets its next offer only after an answer. While a file's share of the link is small,
+    /// offers that are open together are mostly declined together.
     fn offers_singly(&self) -> bool {
         !self.gathering.is_calm() && !self.concurrency.is_only_distant()
     }

@@ -137,7 +137,7 @@ async fn fresh_files_fit_into_memory() {
 }
 
 #[tokio::test]
-async fn a_file_of_unknown_length_may_not_fit() {
+async fn a_file_of_unknown_length_is_never_fresh() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).store;
     for (task, length) in [(task(1), Some(SIXTEEN)), (task(2), None)] {
