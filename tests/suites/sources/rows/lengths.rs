@@ -117,7 +117,8 @@ pub(super) const ROWS: &[Row] = &[
         "RFC 9112, 8",
         Downloads {
             ends: Ends::Failure(&[8]),
-            copies: [12.0, 36.0, 12.0],
+            // The proxy has two clients. The first may see all retries, as `get` does, and the second costs two requests.
+            copies: [12.0, 36.0, 14.0],
             ..Downloads::of(|it| {
                 let content = it.content();
                 let length = (content.len() + 1000).to_string();
