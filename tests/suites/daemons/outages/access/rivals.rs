@@ -45,7 +45,7 @@ fn a_pin_right_after_two_refusals_serves_on_all_hosts() {
             scope.spawn(|| refuse_and_pin(model));
         }
     });
-    world.wait_until_quiet(&Vec::from_iter(models.iter().map(String::as_str)));
+    world.wait_until_quiet(&models.iter().map(String::as_str).collect::<Vec<_>>());
     hub.fail_with(503);
     for model in &models {
         for node in nodes {

@@ -30,7 +30,7 @@ pub(crate) struct Survey {
     /// Whether it has listed the folder too.
     pub(super) is_listed: bool,
     pub(super) began: Instant,
-    /// When the last refusal before it is [old enough](MIN_REFUSAL_AGE). That may be when it began.
+    /// When the last earlier refusal is [old enough](MIN_REFUSAL_AGE). This equals `began` if there is no such young one.
     calm_at: Instant,
     /// The last refusal that these answers take into account.
     pub(super) closures: Closures,
@@ -243,8 +243,10 @@ impl Repository {
         survey
     }
 
-    /// Asks again for the public files, if the `survey` of a job came so soon after a refusal that some hosts might take
-    /// it for the earlier one. A job waits for that only shortly after it `began`, however many names it has.
+    /// Repeats a job's `survey` if that came so soon after a refusal that some hosts might take it for the earlier one.
+    ///
+    /// The pause is counted from when the job's name `began`, so the pauses of many names overlap. The repeat only gives
+    /// a later time to the same answers. If it brings a refusal, that ends the first survey like any later refusal.
     #[dfnode_base::compiled_once]
     pub(crate) async fn settle(
         &self,
@@ -253,14 +255,16 @@ impl Repository {
         began: Instant,
     ) -> Survey {
         let calm_at = survey.calm_at.min(began + MIN_REFUSAL_AGE);
-        if calm_at <= survey.began || survey.public.is_empty() || survey.failure.is_some() {
+        let questions = survey.questions.min(survey.public.len());
+        let is_cheap = (1..=PARALLEL_QUESTIONS).contains(&questions);
+        if calm_at <= survey.began || !is_cheap || survey.failure.is_some() {
             return survey;
         }
         sleep_until(calm_at).await;
         let folder = survey.is_listed.then_some(&listing.place);
         let public = survey.public.iter().copied().collect();
         let again = self.survey(listing, folder, public).await;
-        if again.failure.is_none() {
+        if again.failure.is_none() && again.public == survey.public {
             again
         } else {
             survey
