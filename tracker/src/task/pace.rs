@@ -178,13 +178,16 @@ impl Task {
         // The blocks in flight may have arrived almost completely without being counted.
         let in_flight = cx.slots.downloads.pool(session.class()).of(&self.id).max(1);
         let unseen_for = now.saturating_since(session.last_gain).as_secs();
+        let block_rate = block_bytes / unseen_for.max(RATED_SECONDS as u64);
         let unseen_rate = in_flight as u64 * block_bytes / unseen_for.max(RATED_SECONDS as u64);
         let rate = cx.races.rate(now).max(own_rate).max(unseen_rate);
         let limit = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec);
+        // Even a host that uses its limit may wait for a peer's turn, which takes as long as a further block.
+        let is_limited = rate.max(unseen_rate + block_rate) > limit / 2;
         let may_help = cx
             .detours
             .may_help(now, cx.stretch(), Detour::Trial { rate });
-        if rate > limit / 2 || !may_help || session.trails_its_equals() {
+        if is_limited || !may_help || session.trails_its_equals() {
             return None;
         }
         let rate = if is_in_slow_crowd {
