@@ -1,5 +1,7 @@
 //! The view of the whole cluster: `status --all`, `ls`, `why`, `top` and their routes.
 
+use std::thread;
+
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::servers::counting::Resource;
 use serde_json::Value;
@@ -159,6 +161,29 @@ fn why_counts_a_pins_receivers() {
     let file = cluster.source.publish("weights", &noise(1, 300_000));
     asking.ok(&["pin", &file, "--hosts", "all", "--wait"]);
     asking.wait_for_line(&["why", &file], &["292.97 KiB from peers"]);
+}
+
+#[test]
+fn why_names_a_slow_disk() {
+    let cluster = Cluster::start(&["proxy-rule = ['weights']"; 2]);
+    let [first, second] = cluster.each();
+    let content = noise(1, 80 << 20);
+    let file = cluster.source.publish("weights", &content);
+    // The first host reads the source, and the second its peer.
+    for (node, other) in [(first, second), (second, first)] {
+        node.slow_disk(Some(500_000));
+        thread::scope(|scope| {
+            let getting = scope.spawn(|| node.fetch(&file, &[]));
+            other.wait_for_line(&["why", &file], &["the cache's disk is the limit"]);
+            node.slow_disk(None);
+            assert!(getting.join().unwrap().unwrap() == content);
+        });
+        // The next round must not pass by this round's words.
+        for node in [node, other] {
+            node.wait_for_line(&["why", &file], &["done on"]);
+        }
+    }
+    assert_eq!(cluster.source.bytes_to(second), 0);
 }
 
 #[test]
