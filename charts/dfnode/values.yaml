@@ -126,7 +126,8 @@ grafanaDashboard:
   labels: {}
   annotations: {}
 
-# There is no memory limit, because it would also limit the page cache from which the node uploads.
+# There is no memory limit, because it would also limit the page cache. The node uploads from there, and keeps new layers
+# there until containerd has them. With a limit, a layer of over a quarter of the free part is written to the disk twice.
 resources:
   requests:
     # On a saturated host dfnode gets no more than this. Raise it if `dfnode status` shows a shortage of processor time.

@@ -2,9 +2,9 @@
 //!
 //! The store is a folder of files that are named by their SHA-256 and never change. The node only reads them.
 //!
-//! The node lists up to 65,536 files every 5 s. It takes those that have over 256 KiB and are at least a minute old. It
-//! hashes one at a time at 100 MB/s, the largest first, and tries the same file again only after an hour. A layer of
-//! which this node has a fresh copy does not wait (`new_layers.rs`).
+//! The node lists up to 65,536 files every 5 s. It takes those that have over 256 KiB and are at least a minute old, or
+//! of any age on a tight disk. It hashes one at a time at 100 MB/s, the largest first, and tries the same file again only
+//! after an hour. A layer of which this node has a fresh copy does not wait (`new_layers.rs`).
 
 pub(crate) mod layout;
 pub(crate) mod new_layers;

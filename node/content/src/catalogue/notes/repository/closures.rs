@@ -19,8 +19,8 @@ use crate::catalogue::notes::topic::{CLOSED, Closure, MAX_TRANSIT, REOPENED, Top
 const REFUSAL: &str = "refusal";
 /// The name of the note that anybody may list the repository. Its text is an [`AnswerTime`].
 pub(super) const LISTED: &str = "listed";
-/// An answer counts on all hosts if it was asked for this long after a refusal. Only ages order it and the refusal of a
-/// single file, or a concurrent refusal that the asking host had not seen.
+/// An answer counts on all hosts if it was asked for this long after a refusal. If the answer does not name that refusal,
+/// hosts can only compare the ages of the two, and a note's time in transit makes those inexact.
 pub(super) const MIN_REFUSAL_AGE: Duration = MAX_TRANSIT.saturating_add(Duration::from_secs(1));
 /// How long a refused caller waits for the keepers' refusal, to which its own is added.
 const KEEPERS_TIMEOUT: Duration = Duration::from_millis(500);
