@@ -353,12 +353,13 @@ impl Entry {
         if self.outside_file()?.metadata().ok()?.ino() != output.metadata().ok()?.ino() {
             return None;
         }
+        let output = OutsideFile::new(output);
         let mut state = self.lock();
         let outside = state.outside.as_mut();
         let outside = outside.filter(|outside| outside.custody == Custody::Sealed)?;
         (outside.custody, outside.placed) = (Custody::Kept, BlockSet::new());
-        let draft = std::mem::replace(&mut outside.files[0].file, Arc::new(output));
-        Some((draft, outside.fallback))
+        let draft = std::mem::replace(&mut outside.files[0], output);
+        Some((draft.file, outside.fallback))
     }
 
     pub(crate) fn has_empty_outside(&self) -> bool {

@@ -14,6 +14,8 @@
 //! | `get` succeeds | releases the reservation, and within a second the blocks that arrived before the draft; evicts the least recently used output at their limit |
 //! | the daemon cannot open an output below 64 MiB by its path | copies all blocks, because a restart would lose them |
 //! | another local caller comes | copies the blocks that it wants into the cache |
+//! | the output is renamed | records its new path |
+//! | somebody writes to the output | verifies it, up to the first changed block |
 //! | the output is deleted, or `get` fails | copies all blocks, within the quota, and closes the file |
 //! | the node stops | copies from drafts for at most 10 s |
 //! | the node is killed | keeps the digests of the blocks in drafts, by which it verifies a draft that is offered again |
@@ -128,12 +130,21 @@ impl Invitation {
 }
 
 impl Inner {
-    /// Whether the cache should take the content of a finished output, because the next process could not open it.
-    /// Blocking.
-    fn wants_own_copy(&self, entry: &Entry) -> bool {
-        !self.outside.writes_once()
-            && entry.whole_bytes() < MIN_LARGE_BYTES
-            && record::open_output(entry).is_err()
+    /// Opens a finished output by its path, as the next process must. Returns whether that worked, or need not. Blocking.
+    ///
+    /// The new descriptor replaces the caller's, which cannot follow a rename once the caller's mount namespace has ended.
+    fn reopen_output(&self, entry: &Entry) -> bool {
+        if self.outside.writes_once() {
+            return true;
+        }
+        let Some((callers, own)) = entry.outside_file().zip(record::open_output(entry).ok()) else {
+            return false;
+        };
+        let inode = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
+        if inode(&own) == inode(&callers) {
+            entry.update_outside(&callers, |it| it.file = Arc::new(own));
+        }
+        true
     }
 
     /// Whether a task has an outside file on another file system than the cache's. Blocks briefly.
@@ -195,7 +206,8 @@ impl Placement {
         let has_room = !entry.is_part();
         let (draft, mut fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
         record::update(entry);
-        if has_room && self.0.inner.wants_own_copy(entry) {
+        let is_reachable = self.0.inner.reopen_output(entry);
+        if has_room && !is_reachable && entry.whole_bytes() < MIN_LARGE_BYTES {
             entry.abandon_output();
             fallback.get_or_insert(Fallback::Unreachable);
         }

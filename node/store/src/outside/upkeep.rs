@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::record;
-use crate::entry::{Custody, Entry};
+use crate::entry::{BlockLocation, Custody, Entry};
 use crate::inner::Inner;
 use crate::{About, Store, WriteFailure};
 
@@ -220,13 +220,18 @@ impl Inner {
         bytes
     }
 
-    /// Verifies a held reference that somebody has written to, so that it counts as lost before a reader finds that out.
-    /// Blocking.
+    /// Verifies a held reference or a whole output that somebody has written to, so that it counts as lost before a reader
+    /// finds that out. Blocking.
     fn check_rewritten(&self, entry: &Arc<Entry>) {
-        if !self.catalog().is_held(entry.task) {
+        let is_watched = match entry.custody() {
+            Some(Custody::Referenced) => self.catalog().is_held(entry.task),
+            custody => custody == Some(Custody::Kept) && entry.is_complete(),
+        };
+        if !is_watched {
             return;
         }
-        for block in entry.take_doubted(BLOCKS_PER_CHECK).map(BlockIndex) {
+        let doubted = entry.take_doubted(BLOCKS_PER_CHECK).map(BlockIndex);
+        for block in doubted.filter(|it| matches!(entry.locate(*it), BlockLocation::Outside)) {
             if self.read_outside(entry, block).is_none() {
                 return;
             }
@@ -241,9 +246,7 @@ impl Inner {
     fn check_outside(&self) -> Vec<Arc<Entry>> {
         let (mut orphans, mut kept) = (Vec::new(), Vec::new());
         for entry in self.outside_entries() {
-            if entry.custody() == Some(Custody::Referenced) {
-                self.check_rewritten(&entry);
-            }
+            self.check_rewritten(&entry);
             if entry.custody() == Some(Custody::Referenced) {
                 if !entry.is_outside_deleted() {
                     if entry

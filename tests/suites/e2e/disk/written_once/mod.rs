@@ -143,6 +143,18 @@ fn a_medium_file_is_written_once_if_the_node_can_open_it() {
         expect_outcome(&scene.node, "written-once");
         wait_until("one copy", || cache_bytes(&scene.node) < content.len() / 2);
 
+        // The caller's namespace has ended, and its mounts with it.
+        fs::rename(scene.path("out"), scene.path("renamed")).unwrap();
+        let records = scene.node.data().join("cache");
+        wait_until("the record of the new name", || {
+            let files = fs::read_dir(&records).unwrap().flatten();
+            let mut texts = files.filter_map(|file| fs::read(file.path()).ok());
+            texts.any(|text| text.ends_with(b"/renamed"))
+        });
+        scene.node.restart_with(&[]);
+        let again = scene.node.get(&url, &scene.path("out")).run();
+        assert_eq!(summary(&again)["from_cache"], content.len());
+
         // The path leads to the output only in the caller's own namespace, as in a container.
         scene.node.forget(&url);
         let hidden = format!("mkdir real seen; mount --bind real seen; {plain} seen/out");
@@ -154,6 +166,21 @@ fn a_medium_file_is_written_once_if_the_node_can_open_it() {
         for name in ["out", "real/out", "again"] {
             assert!(fs::read(scene.path(name)).unwrap() == content);
         }
+    });
+}
+
+#[test]
+fn an_overwritten_output_does_not_count_as_cached() {
+    on_one_disk(|scene| {
+        let out = scene.get("out");
+        let has = || {
+            let done = scene.node.command(&["has", &scene.url]).output();
+            done.unwrap().status.code()
+        };
+        assert_eq!(has(), Some(0));
+        let edited = File::options().write(true).open(out).unwrap();
+        edited.write_all_at(b"edited", 60_000_000).unwrap();
+        wait_until("a no", || has() == Some(4));
     });
 }
 
