@@ -96,6 +96,9 @@ pub(super) fn summary(job: &JobView) -> String {
             "the source" => "the transfer from the source",
             other => other,
         };
+        if it.seconds <= 0.0 {
+            return format!("the limit is {limit}");
+        }
         format!(
             "all {wanted} ready in about {}; the limit is {limit}",
             span(it.seconds)
@@ -264,15 +267,18 @@ mod tests {
 
     #[test]
     fn a_line_has_count_forecast_and_laggard() {
-        let job = json!({
+        let mut job = json!({
             "id": 7, "pin": false, "export": false, "names": ["a"], "place": "", "by": "", "created_unix_ms": 0,
             "state": "running", "files": 1, "bytes": 100, "done_bytes": 10_000, "wanted": 400, "ready": 2, "too_old": [],
             "hosts": [{"name": "h7", "problem": "does not answer"}],
             "forecast": {"seconds": 90.2, "limit": "the source"},
         });
         assert_eq!(
-            summary(&serde_json::from_value(job).unwrap()),
+            summary(&serde_json::from_value(job.clone()).unwrap()),
             "2 of 400 hosts ready, 25 %; all 400 ready in about 90 s; the limit is the transfer from the source; h7 does not answer"
         );
+        job["forecast"] = json!({"seconds": 0.0, "limit": "the disk of h3"});
+        let line = summary(&serde_json::from_value(job).unwrap());
+        assert!(line.contains("%; the limit is the disk of h3;"), "{line}");
     }
 }

@@ -113,6 +113,12 @@ impl Store {
             .await;
     }
 
+    /// Whether blocks of `task` wait in memory for the disk.
+    #[doc(hidden)]
+    pub fn is_writing(&self, task: TaskId) -> bool {
+        self.inner().entry(task).is_some_and(|it| it.has_pending())
+    }
+
     /// Another name of [`Self::write_capacity`].
     pub async fn room(&self) {
         self.write_capacity().await;

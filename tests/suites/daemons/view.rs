@@ -165,9 +165,16 @@ fn why_counts_a_pins_receivers() {
 
 #[test]
 fn why_names_a_slow_disk() {
+    // The shorter file fits into the queue of writes.
+    for length in [80 << 20, 15 << 20] {
+        download_to_slow_disks(length);
+    }
+}
+
+fn download_to_slow_disks(length: usize) {
     let cluster = Cluster::start(&["proxy-rule = ['weights']"; 2]);
     let [first, second] = cluster.each();
-    let content = noise(1, 80 << 20);
+    let content = noise(1, length);
     let file = cluster.source.publish("weights", &content);
     // The first host reads the source, and the second its peer.
     for (node, other) in [(first, second), (second, first)] {

@@ -106,9 +106,9 @@ pub enum JobState {
 /// An estimate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Forecast {
-    /// The time until all hosts are ready.
+    /// The time until all hosts have the content.
     pub seconds: f64,
-    /// `the source`, or the transfer to the slowest host.
+    /// `the source`, the transfer to the slowest host, or its disk once all bytes have arrived.
     pub limit: String,
 }
 
@@ -464,12 +464,15 @@ fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<For
     let source = left(&job.asking_host).filter(|source| {
         !job.is_listed && seconds <= source * SOURCE_FACTOR + SOURCE_MARGIN_SECONDS
     });
+    let limit = match source {
+        Some(_) => "the source".to_owned(),
+        // A host that has all bytes of a pin is ready once it has synced them.
+        None if job.is_listed && seconds <= 0.0 => format!("the disk of {}", slowest.name()),
+        None => format!("the transfer to {}", slowest.name()),
+    };
     Some(Forecast {
         seconds: seconds.max(source.unwrap_or(0.0)),
-        limit: source.map_or_else(
-            || format!("the transfer to {}", slowest.name()),
-            |_| "the source".to_owned(),
-        ),
+        limit,
     })
 }
 

@@ -66,7 +66,11 @@ impl Callers {
         let Some(reason) = reason else {
             let mut callers = self.callers_of(task);
             let is_pending = callers.any(|(_, one)| *one.decision.borrow() == Decision::Pending);
-            return is_pending.then_some(WaitReason::Validation);
+            if is_pending {
+                return Some(WaitReason::Validation);
+            }
+            let is_writing = self.context.store.is_writing(task);
+            return is_writing.then_some(WaitReason::Room);
         };
         // A transfer may be slow for a local reason.
         if matches!(reason, WaitReason::Source | WaitReason::Peers) {

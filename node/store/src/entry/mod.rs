@@ -298,6 +298,10 @@ impl Entry {
         (state.complete, state.subtrees) = (true, None);
     }
 
+    pub(super) fn has_pending(&self) -> bool {
+        !self.lock().pending.is_empty()
+    }
+
     /// Whether space is reserved only for parts of the task.
     pub(super) fn is_part(&self) -> bool {
         self.is_part.load(Ordering::Relaxed)

@@ -67,8 +67,9 @@ function notes({ error, forecast, hosts }) {
   const troubled = hosts.filter((host) => host.problem).slice(0, MAX_NAMED);
   const problems = [error ?? [], troubled.map((host) => `${host.name} ${host.problem}`)].flat();
   const limit = forecast?.limit === "the source" ? "the transfer from the source" : forecast?.limit;
+  const start = forecast?.seconds ? `All ready in about ${duration(forecast.seconds)}; the` : "The";
   return [
-    forecast && h("small", null, `All ready in about ${duration(forecast.seconds)}; the limit is ${limit}`),
+    forecast && h("small", null, `${start} limit is ${limit}`),
     ...problems.map((problem) => h("small.problem", null, prose(problem))),
   ];
 }
