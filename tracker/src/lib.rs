@@ -79,7 +79,7 @@ pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict}
 pub use priority::Priority;
 #[doc(hidden)]
 pub use races::RaceMessage;
-pub use rate_limit::RateLimit;
+pub use rate_limit::{DiskLimit, RateLimit};
 pub use rng::Rng;
 pub use scope::Part;
 pub use signed_url::Signature;

@@ -18,6 +18,7 @@ mod catalog;
 mod clock;
 mod committer;
 mod config;
+mod congestion;
 pub mod containerd;
 mod entry;
 mod error;

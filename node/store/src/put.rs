@@ -4,16 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_tracker::{BlockDigest, BlockIndex, SignedBatch, TaskId, VersionId};
+use dfnode_tracker::{BlockDigest, BlockIndex, DiskLimit, SignedBatch, TaskId, VersionId};
 use tokio::sync::oneshot;
 
+use super::congestion::MAX_WAITING_BYTES;
 use super::containerd::new_layers::name_of_new_layer;
 use super::entry::Opening;
 use super::writer::{Job, Part};
 use super::{About, PutError, Store};
-
-/// [`Store::write_capacity`] waits while this many bytes are queued for writing.
-const MAX_WAITING_BYTES: u64 = 32 * 1024 * 1024;
 
 impl Store {
     /// Stores a verified block, which is readable at once. Never waits; [`Self::write_capacity`] provides backpressure.
@@ -109,8 +107,14 @@ impl Store {
             .inner()
             .queue
             .waiting()
-            .wait_for(|bytes| *bytes < MAX_WAITING_BYTES.cast_signed())
+            .wait_for(|bytes| *bytes < MAX_WAITING_BYTES)
             .await;
+    }
+
+    /// The disk's rate, while it keeps the write queue full.
+    #[doc(hidden)]
+    pub fn disk_limit(&self) -> Option<DiskLimit> {
+        self.inner().queue.disk_limit()
     }
 
     /// Whether blocks of `task` wait in memory for the disk.

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use dfnode_base::disk::is_full;
 use dfnode_base::simulated;
-use dfnode_tracker::BlockIndex;
+use dfnode_tracker::{BlockIndex, DiskLimit};
 use tokio::sync::{oneshot, watch};
 
+use super::congestion::Congestion;
 use super::entry::{BlockLocation, Entry, Stamp, Written};
 use super::inner::Inner;
 use super::progress::WriteFailure;
@@ -51,6 +52,7 @@ pub(super) struct WriteQueue {
     low_water: watch::Sender<u64>,
     /// Bytes in memory that are in no file yet. It is negative while a writer has counted a block before its producer.
     waiting: watch::Sender<i64>,
+    congestion: Mutex<Congestion>,
 }
 
 struct State {
@@ -100,6 +102,7 @@ impl WriteQueue {
             wake: Condvar::new(),
             low_water: watch::Sender::new(0),
             waiting: watch::Sender::new(0),
+            congestion: Mutex::default(),
         }
     }
 
@@ -154,8 +157,18 @@ impl WriteQueue {
     }
 
     pub(super) fn count_waiting(&self, added: u64, freed: u64) {
-        self.waiting
-            .send_modify(|bytes| *bytes += added.cast_signed() - freed.cast_signed());
+        self.waiting.send_modify(|bytes| {
+            *bytes += added.cast_signed() - freed.cast_signed();
+            self.congestion().note(Clock::now(), *bytes, freed);
+        });
+    }
+
+    pub(super) fn disk_limit(&self) -> Option<DiskLimit> {
+        self.congestion().limit(Clock::now())
+    }
+
+    fn congestion(&self) -> MutexGuard<'_, Congestion> {
+        (self.congestion.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writers end once everything is written.

@@ -1,6 +1,7 @@
 //! Keeps one host's rate limit from binding the others: a faster host takes over its leases.
 //!
-//! The limit stays in force. The limited host gets the blocks from peers, and reads again when no faster host does.
+//! The limit stays in force. The limited host gets the blocks from peers, and reads again when no faster host does. A disk
+//! that is behind with its writes counts as a limit too.
 //!
 //! `RateLimit` follows each `Register` and `LeaseReport` of a limited node; released coordinators ignore it. At the
 //! limit, a lease with over a second left moves to a host with twice the limit that waits for the same blocks and may

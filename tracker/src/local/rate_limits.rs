@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::{LocalTracker, context};
 use crate::ids::{BlockIndex, TaskId};
 use crate::message::Message;
-use crate::rate_limit::RateLimit;
+use crate::rate_limit::{DiskLimit, RateLimit};
 
 impl LocalTracker {
     /// Sets the bytes per second that this node may receive of a task, and whether that limit is delaying them. Other
@@ -15,6 +15,15 @@ impl LocalTracker {
     pub fn set_limit(&mut self, now: Now, id: &TaskId, rate: Option<u64>, is_reached: bool) {
         if let Some(task) = self.tasks.get_mut(id) {
             task.set_limit(now, rate, is_reached);
+        }
+        self.settle(now);
+    }
+
+    /// Sets the rate of the disk while it holds up a task. To other hosts, that is like a rate limit.
+    #[doc(hidden)]
+    pub fn set_disk_limit(&mut self, now: Now, id: &TaskId, limit: Option<DiskLimit>) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            task.set_disk_limit(now, limit);
         }
         self.settle(now);
     }
@@ -62,7 +71,7 @@ impl LocalTracker {
         let goes_to_coordinator = matches!(message, Message::Register(_) | Message::LeaseReport(_));
         let id = message.task().filter(|_| goes_to_coordinator)?;
         let task = self.tasks.get_open(&id).filter(|task| task.is_wanted())?;
-        task.session.limit
+        task.lowest_limit()
     }
 
     /// Handles a registrant's limit.

@@ -35,6 +35,7 @@ use crate::inventory::TOLD_COORDINATORS;
 use crate::message::{LeaseEnd, Message};
 use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
 use crate::packed::free_unused;
+use crate::rate_limit::DiskLimit;
 use crate::reads::{Purpose, Read, Unsigned};
 use crate::registration::{Registration, Step};
 use crate::scope::Part;
@@ -102,6 +103,8 @@ pub(crate) struct Task {
     dispute: Dispute,
     losses: Losses,
     pace: Option<Box<Pace>>,
+    /// What the coordinator is told of the disk, once that has been behind.
+    disk_limit: Option<DiskLimit>,
     file_request: Option<Box<FileRequest>>,
     has_asked_for_file: bool,
     /// Whether peers may wait here for a small file that has yet to come. The first `Welcome` with the version decides.
@@ -137,6 +140,7 @@ impl Task {
             dispute: Dispute::default(),
             losses: Losses::default(),
             pace: None,
+            disk_limit: None,
             file_request: None,
             has_asked_for_file: false,
             is_relay: None,

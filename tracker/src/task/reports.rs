@@ -7,7 +7,7 @@ use dfnode_gossip::Now;
 use super::Task;
 use crate::context::Context;
 use crate::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
-use crate::rate_limit::RateLimit;
+use crate::rate_limit::{DiskLimit, RateLimit};
 use crate::reads::{Purpose, Read};
 use crate::responses::Standing;
 
@@ -29,11 +29,38 @@ impl Task {
         };
         if old.map_or_else(|| rate.is_some(), |old| old != new) {
             self.session.limit = Some(new);
-            // A new request would void the response to a pending one.
-            if self.waits() && !self.registration.is_asking() {
-                self.registration.register_now(now);
-            }
+            self.report_new_limit(now);
         }
+    }
+
+    /// Sets the disk's limit, if another host could go on with this file, and the disk needs over a second for it.
+    pub(crate) fn set_disk_limit(&mut self, now: Now, limit: Option<DiskLimit>) {
+        let resumable = self.session.meta.as_ref().filter(|it| it.is_resumable());
+        let length = resumable.and_then(|meta| meta.layout.length());
+        let limit = limit.filter(|it| length > Some(it.bytes_per_sec));
+        let new = limit.unwrap_or(DiskLimit::LIFTED);
+        if !new.is_like(self.disk_limit.unwrap_or(DiskLimit::LIFTED)) {
+            self.disk_limit = Some(new);
+            self.report_new_limit(now);
+        }
+    }
+
+    fn report_new_limit(&mut self, now: Now) {
+        // A new request would void the response to a pending one.
+        if self.waits() && !self.registration.is_asking() {
+            self.registration.register_now(now);
+        }
+    }
+
+    /// The lower of the rate limit and the disk's.
+    pub(crate) fn lowest_limit(&self) -> Option<RateLimit> {
+        let of_disk = self.disk_limit.map(|it| RateLimit {
+            task: self.id,
+            bytes_per_sec: it.bytes_per_sec,
+            is_reached: it.is_reached,
+        });
+        let both = self.session.limit.into_iter().chain(of_disk);
+        both.min_by_key(|it| it.bytes_per_sec)
     }
 
     /// Sends a [`ReadDetail`] to the coordinator.

@@ -96,12 +96,14 @@ impl Exchange {
         received: Received,
     ) {
         let Received { from, header, .. } = received;
-        if !tasks.limiter(&header.task).is_unlimited()
+        let has_capacity = self.context.store.write_capacity().now_or_never().is_some();
+        if !has_capacity
+            || !tasks.limiter(&header.task).is_unlimited()
             || !self.context.limits.download.is_unlimited()
         {
             tasks.report_limit(now, tracker, &header.task);
         }
-        if self.context.store.write_capacity().now_or_never().is_some() {
+        if has_capacity {
             self.admit_when_paid(now, tracker, tasks, received);
             return;
         }

@@ -286,13 +286,14 @@ impl Tasks {
     }
 
     /// Tells the tracker the lower of the task's and the host's limit, and whether either is delaying bytes, so that
-    /// other hosts do not wait for a limited reader.
+    /// other hosts do not wait for a limited reader. The same goes for a slow disk.
     pub(super) fn report_limit(&self, now: Now, tracker: &mut LocalTracker, task: &TaskId) {
         let of_task = self.limiter(task);
         let both = [&of_task, &self.context.limits.download];
         let rate = both.into_iter().filter_map(Limiter::rate).min();
         let is_reached = both.into_iter().any(Limiter::is_exhausted);
         tracker.set_limit(now, task, rate.map(ByteRate::get), is_reached);
+        tracker.set_disk_limit(now, task, self.context.store.disk_limit());
     }
 
     /// Adds to the bytes that compression saved for the task.

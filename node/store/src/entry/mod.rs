@@ -38,6 +38,7 @@ pub use self::fresh::MAX_FRESH_TIME;
 use self::outside::Outside;
 pub(super) use self::outside::{Custody, MAX_TWINS, Untouched};
 pub(super) use self::packed::PackedEntry;
+pub(super) use self::run::FULL_RUN_BYTES;
 use self::subtrees::Subtrees;
 use self::verification::Verification;
 pub(super) use self::verification::{Digests, Stamp};

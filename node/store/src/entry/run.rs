@@ -10,7 +10,7 @@ use rustix::io::{pwritev, retry_on_intr};
 use super::State;
 
 /// No block joins a run of this length, because readers see none of it until all is written.
-const FULL_RUN_BYTES: usize = 1024 * 1024;
+pub(crate) const FULL_RUN_BYTES: usize = 1024 * 1024;
 
 /// At least one block.
 pub(crate) struct Run {

@@ -55,6 +55,12 @@ pub(crate) struct Plan {
     /// A limit on each daemon's memory, with its page cache.
     #[arg(long)]
     memory: Option<ByteSize>,
+    /// How much the page cache keeps for a slow disk before writes block. It needs Linux 6.2.
+    #[arg(long)]
+    dirty: Option<ByteSize>,
+    /// The first host begins so many seconds before the others.
+    #[arg(long, default_value_t = 0)]
+    lead: u64,
     /// The number of runs; the medians are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
@@ -150,10 +156,18 @@ fn run(plan: &Plan, way: Way) -> Figures {
     let written: Vec<_> = disks.iter().map(SlowDisk::written_bytes).collect();
     for disk in &disks[..slow] {
         disk.limit(plan.disk.0);
+        if let Some(bytes) = plan.dirty {
+            disk.limit_dirty(bytes.0);
+        }
     }
     let seconds: Vec<f64> = thread::scope(|scope| {
-        let callers = callers[..measured].iter_mut();
-        let running: Vec<_> = callers.map(|it| scope.spawn(move || it.get())).collect();
+        let mut running = Vec::new();
+        for caller in &mut callers[..measured] {
+            running.push(scope.spawn(move || caller.get()));
+            if running.len() == 1 {
+                thread::sleep(Duration::from_secs(plan.lead));
+            }
+        }
         running.into_iter().map(|it| it.join().unwrap()).collect()
     });
     disks[0].limit(0);
@@ -162,7 +176,7 @@ fn run(plan: &Plan, way: Way) -> Figures {
     let longest = |seconds: &[f64]| seconds.iter().copied().reduce(f64::max);
     [
         longest(&seconds[..slow]),
-        longest(&seconds[slow..]),
+        longest(&seconds[slow.max(usize::from(plan.lead > 0))..]),
         Some(float(written) / float(size)),
         Some(float(sent) / float(size)),
     ]

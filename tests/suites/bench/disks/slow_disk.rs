@@ -54,6 +54,20 @@ impl SlowDisk {
         }
     }
 
+    /// Makes writes block while so many bytes are unwritten, or at the system's threshold with 0.
+    pub(super) fn limit_dirty(&self, bytes: u64) {
+        let settings = if bytes == 0 {
+            [("max_ratio", 100), ("strict_limit", 0)]
+        } else {
+            [("max_bytes", bytes), ("strict_limit", 1)]
+        };
+        for (name, value) in settings {
+            let path = format!("/sys/class/bdi/{}/{name}", self.device);
+            let written = fs::write(path, value.to_string());
+            assert!(written.is_ok() || bytes == 0, "--dirty needs Linux 6.2");
+        }
+    }
+
     /// Syncs the disk, and returns all that it has written so far.
     pub(super) fn written_bytes(&self) -> u64 {
         rustix::fs::syncfs(fs::File::open(&self.at).unwrap()).unwrap();
@@ -68,6 +82,7 @@ impl Drop for SlowDisk {
         if Path::new(&format!("{THROTTLE}_bps_device")).exists() {
             self.limit(0);
         }
+        self.limit_dirty(0);
         let _ = Command::new("umount").arg("-l").arg(&self.at).status();
     }
 }

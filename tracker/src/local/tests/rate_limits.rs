@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
+use crate::DiskLimit;
 use crate::tracker::Tracker as _;
 
 const LOW: u64 = 20_000;
@@ -75,4 +76,27 @@ fn one_of_many_lone_reads_signs_full_batches() {
             .count()
     });
     assert!(batches[0] == 24 && batches[1] <= 8, "{batches:?}");
+}
+
+#[test]
+fn a_slow_disk_leaves_the_reading_to_a_faster_one() {
+    let behind = |bytes_per_sec, is_reached| DiskLimit {
+        bytes_per_sec,
+        is_reached,
+    };
+    for (other, expected) in [
+        (None, &[0, 1][..]),
+        (Some(behind(2 * LOW, false)), &[0, 1]),
+        (Some(behind(LOW * 3 / 2, false)), &[0]),
+    ] {
+        let mut cluster = Cluster::new(3);
+        cluster.want(0);
+        cluster.head(0);
+        cluster.want(1);
+        for (node, limit) in [(1, other), (0, Some(behind(LOW, true)))] {
+            cluster.nodes[node].set_disk_limit(cluster.now, &task(), limit);
+            cluster.pass(Duration::from_millis(10));
+        }
+        assert_eq!(readers(&cluster), expected, "{other:?}");
+    }
 }
