@@ -6,7 +6,7 @@
 mod slow_disk;
 
 use std::os::unix::fs::symlink;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use std::{fs, thread};
 
 use dfnode_node::limits::ByteSize;
@@ -187,7 +187,12 @@ fn publish(plan: &Plan, registries: &Registries) -> u64 {
     let sizes: Vec<_> = plan.layers.iter().copied().map(length).collect();
     if plan.work.client().is_none() {
         let content = noise(1, sizes.iter().sum());
-        fs::write(registries.site().join("file"), &content).unwrap();
+        let path = registries.site().join("file");
+        fs::write(&path, &content).unwrap();
+        // dfnode reads a file that has only just changed as a single response.
+        let a_day_ago = SystemTime::now() - Duration::from_hours(24);
+        let file = fs::File::open(path).unwrap();
+        file.set_modified(a_day_ago).unwrap();
         return content.len() as u64;
     }
     let storage = registries.storage();
