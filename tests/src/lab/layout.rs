@@ -9,8 +9,10 @@ use super::{FIRST_HOST, Host, LABS, Lab, SOURCE_INDEX, Shape, link, peer_name};
 pub struct Layout {
     links: Vec<Shape>,
     source_link: Shape,
-    /// The link between the two zones, if there are two.
-    trunk: Option<Shape>,
+    /// For each zone after the first, the shapes of its trunk: into the zone, and out of it.
+    trunks: Vec<(Shape, Shape)>,
+    /// The hosts are in this zone and those after it.
+    first_host_zone: usize,
 }
 
 impl Layout {
@@ -19,7 +21,8 @@ impl Layout {
         Self {
             links: vec![link; hosts],
             source_link,
-            trunk: None,
+            trunks: Vec::new(),
+            first_host_zone: 0,
         }
     }
 
@@ -33,7 +36,15 @@ impl Layout {
     /// Assigns the hosts alternately to two zones, each with a switch of its own, and `trunk` between the switches. The
     /// source is in the first zone.
     pub fn in_two_zones(mut self, trunk: Shape) -> Self {
-        self.trunk = Some(trunk);
+        self.trunks = vec![(trunk, trunk)];
+        self
+    }
+
+    /// Assigns the hosts in turn to `sites` zones, and leaves the source alone in the first zone. Each site has a trunk to
+    /// the source's switch, with the shape `down` into the site and `up` out of it.
+    pub fn at_sites(mut self, sites: usize, down: Shape, up: Shape) -> Self {
+        self.trunks = vec![(down, up); sites];
+        self.first_host_zone = 1;
         self
     }
 
@@ -46,16 +57,17 @@ impl Layout {
             .tempdir()
             .unwrap();
         let mut switches = vec![new_switch(number, "switch")];
-        if let Some(trunk) = self.trunk {
-            let second = new_switch(number, "switch-2");
-            link::join(&switches[0], &second, trunk);
-            switches.push(second);
+        for (zone, &(down, up)) in (1..).zip(&self.trunks) {
+            let switch = new_switch(number, &format!("switch-{}", zone + 1));
+            link::join(&switches[0], &switch, zone, down, up);
+            switches.push(switch);
         }
+        let host_zones = switches.len() - self.first_host_zone;
         let plug = |tag: &str, index: u16, shape: Shape, zone: usize| {
             Host::plug_in(number, tag, index, shape, &switches, zone, dir.path())
         };
         let hosts = (0u16..).zip(&self.links).map(|(index, link)| {
-            let zone = usize::from(index) % switches.len();
+            let zone = self.first_host_zone + usize::from(index) % host_zones;
             plug(&peer_name(index), FIRST_HOST + index, *link, zone)
         });
         let lab = Lab {

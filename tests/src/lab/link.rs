@@ -10,7 +10,7 @@ use super::netns::Netns;
 
 /// The link's name inside a host.
 pub(super) const HOST_SIDE: &str = "eth0";
-/// The name of both ends of the link between two switches.
+/// The name of a further switch's link to the first switch.
 pub(super) const TRUNK: &str = "trunk";
 pub(super) const BRIDGE: &str = "br0";
 
@@ -177,15 +177,21 @@ pub(super) fn add_shapers(host: &Netns, switch: &Netns, port: &str, shape: Shape
     shape.plug(switch, port);
 }
 
-/// Connects two switches.
-pub(super) fn join(one: &Netns, other: &Netns, shape: Shape) {
+/// The first switch's end of the trunk of `zone`.
+pub(super) fn trunk_port(zone: usize) -> String {
+    format!("{TRUNK}{zone}")
+}
+
+/// Connects the switch of `zone` to the first switch. `down` shapes the traffic into that zone.
+pub(super) fn join(first: &Netns, other: &Netns, zone: usize, down: Shape, up: Shape) {
+    let port = trunk_port(zone);
     #[rustfmt::skip]
-    one.ip(&[
-        "link", "add", TRUNK, "type", "veth", "peer", "name", TRUNK, "netns", other.name(),
+    first.ip(&[
+        "link", "add", &port, "type", "veth", "peer", "name", TRUNK, "netns", other.name(),
     ]);
-    for switch in [one, other] {
-        shape.plug(switch, TRUNK);
-        switch.ip(&["link", "set", TRUNK, "master", BRIDGE, "up"]);
+    for (switch, device, shape) in [(first, &*port, down), (other, TRUNK, up)] {
+        shape.plug(switch, device);
+        switch.ip(&["link", "set", device, "master", BRIDGE, "up"]);
     }
 }
 

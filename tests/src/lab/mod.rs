@@ -6,6 +6,7 @@
 //!   source ─eth0══p2─┘
 //! ```
 //! [`Layout::in_two_zones`] makes two such switches, with a trunk between them, a shaped veth pair as well.
+//! [`Layout::at_sites`] makes a switch for each site, with a trunk to the source's switch.
 //!
 //! A host sees the machine's files, with names of its own in /etc/hosts; [`Lab::add_private_root`] gives it files of
 //! its own as well, as container engines need.
@@ -96,15 +97,20 @@ impl Lab {
         link::carry(&host.netns, &self.switches[host.zone], &host.port, mtu);
     }
 
-    /// How many zones the hosts are in: one, or two with a trunk between them.
+    /// How many zones there are, the source's included. Each further zone has a trunk to that one.
     pub fn zones(&self) -> usize {
         self.switches.len()
     }
 
     /// Returns the trunk's counters as seen from the second zone, if there is a trunk.
     pub fn trunk(&self) -> Option<Counters> {
-        let second = self.switches.get(1)?;
-        Some(link::counters(second, link::TRUNK))
+        self.trunks().first().copied()
+    }
+
+    /// Returns the counters of every trunk, as seen from the zone that it connects to the first.
+    pub fn trunks(&self) -> Vec<Counters> {
+        let further = self.switches[1..].iter();
+        further.map(|it| link::counters(it, link::TRUNK)).collect()
     }
 
     /// A folder that lives as long as the lab.

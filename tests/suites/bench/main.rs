@@ -34,6 +34,7 @@ mod picture;
 mod proxy;
 mod pull;
 mod share;
+mod sites;
 mod small;
 mod store;
 mod torrent;
@@ -66,6 +67,8 @@ enum Benchmark {
     FlashCrowd(flash_crowd::Plan),
     /// Up to 200 daemons on slowed clocks get an image or a file, compared with curl. Needs rustc.
     Fleet(fleet::Plan),
+    /// Daemons at distant sites behind slow uplinks get the same content, compared with curl. Needs rustc and python3.
+    Sites(sites::Plan),
     /// All hosts ask for an image's layers, or many small files, through their proxies and directly.
     Files(files::Plan),
     /// A file of one block that a neighbour holds, compared with curl from nginx.
@@ -130,6 +133,7 @@ fn main() {
         Benchmark::NoRoom(_) => registries::PROGRAMS.to_vec(),
         Benchmark::FlashCrowd(plan) => plan.programs(),
         Benchmark::Fleet(_) => vec!["nginx", "curl", "rustc"],
+        Benchmark::Sites(_) => vec!["nginx", "curl", "rustc", "python3"],
         Benchmark::Picture(_) => browser::PROGRAMS.to_vec(),
         Benchmark::Store(_) | Benchmark::Column(_) => vec!["python3"],
         Benchmark::Paced(_) => vec!["python3", "curl", "aria2c"],
@@ -155,6 +159,7 @@ fn main() {
     let report = match arguments.what {
         Benchmark::FlashCrowd(plan) => flash_crowd::measure(&plan),
         Benchmark::Fleet(plan) => fleet::measure(&plan),
+        Benchmark::Sites(plan) => sites::measure(&plan),
         Benchmark::Files(plan) => files::measure(&plan),
         Benchmark::Small(plan) => small::measure(&plan),
         Benchmark::Folder(plan) => folder::measure(&plan),

@@ -9,7 +9,7 @@ use dfnode_tests::binary::dfnode_wrapper;
 use dfnode_tests::lab::{Job, Process};
 use rustix::time::{ClockId, clock_gettime};
 
-pub(super) struct Clock {
+pub(crate) struct Clock {
     /// The file that `preload.rs` describes.
     shared: PathBuf,
     program: PathBuf,
@@ -17,7 +17,7 @@ pub(super) struct Clock {
 
 impl Clock {
     /// Compiles the library into `folder`. The clock runs as usual until [`Clock::slow_down`].
-    pub(super) fn new(folder: &Path, factor: u32) -> Self {
+    pub(crate) fn new(folder: &Path, factor: u32) -> Self {
         let [source, library, shared] =
             ["preload.rs", "preload.so", "clock"].map(|name| folder.join(name));
         fs::write(&source, include_str!("preload.rs")).unwrap();
@@ -49,7 +49,7 @@ impl Clock {
         maps.contains(self.shared.to_str().unwrap())
     }
 
-    pub(super) fn slow_down(&self) {
+    pub(crate) fn slow_down(&self) {
         let now = clock_gettime(ClockId::Monotonic);
         let since = now.tv_sec * 1_000_000_000 + now.tv_nsec;
         let file = File::options().write(true).open(&self.shared).unwrap();

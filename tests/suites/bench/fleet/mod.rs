@@ -8,39 +8,35 @@
 //! The kernel's clock is not slowed. TCP's shortest retransmission timeout is multiplied by K, but its other timers
 //! and nginx's keep their speed.
 
+mod bucket;
 mod clock;
+mod download;
 mod plot;
 // Only rustfmt follows this declaration.
 #[cfg(false)]
 mod preload;
+mod setup;
 mod work;
 
-use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::time::Duration;
 use std::{fs, thread};
 
 use dfnode_node::limits::ByteSize;
-use dfnode_tests::cluster::{Cluster, Node, Options};
-use dfnode_tests::lab::{Host, Job, Lab, Shape, run_all};
+use dfnode_tests::cluster::Node;
+use dfnode_tests::lab::{Host, Job, Lab, Shape};
 use dfnode_tests::servers::origin::Origin;
 
-use self::clock::Clock;
+pub(crate) use self::clock::Clock;
+pub(crate) use self::download::{Figures, download};
 use self::plot::Point;
-use self::work::{Content, Work};
+pub(crate) use self::setup::{SETTLE, fix_neighbours, form_cluster, lengthen_tcp_timeouts};
+pub(crate) use self::work::{Content, SMALL_BYTES, Work};
 use crate::figures::{Report, float, median};
 use crate::flash_crowd::Capacities;
 use crate::memory::Memory;
 
 /// The bytes of TCP's payload that a link carries in a second for each Mbit, in full Ethernet frames.
-const PAYLOAD_PER_MBIT: f64 = 125_000.0 * 1448.0 / 1514.0;
-/// Linux's shortest retransmission timeout.
-const MIN_RTO_MS: u32 = 200;
-const JOIN_TIMEOUT: Duration = Duration::from_mins(5);
-/// The time allowed for the gossip about the joins to end.
-const SETTLE: Duration = Duration::from_secs(10);
-/// The real time that a download may take.
-const TIMEOUT: Duration = Duration::from_mins(30);
+pub(crate) const PAYLOAD_PER_MBIT: f64 = 125_000.0 * 1448.0 / 1514.0;
 const COLUMNS: [&str; 8] = [
     "slowed by",
     "last host, s",
@@ -61,7 +57,7 @@ pub(crate) struct Plan {
     /// What the hosts download.
     #[arg(long, value_enum, default_value_t = Work::Image)]
     work: Work,
-    /// The size of the file, or of all layers together.
+    /// The size of the file, or of all layers or small files together.
     #[arg(long, default_value = "8MB")]
     size: ByteSize,
     /// The rate of a host's link, both ways.
@@ -78,26 +74,8 @@ pub(crate) struct Plan {
     plot: Option<PathBuf>,
 }
 
-/// A contender's results.
-#[derive(Debug)]
-struct Figures {
-    factor: u32,
-    /// From the first start to the last finish, by the hosts' clocks.
-    seconds: f64,
-    /// The bytes of the source's response bodies, divided by the content's.
-    copies: f64,
-    /// The bytes that the median host received, with all headers and messages, divided by the content's.
-    received: f64,
-    /// The links to peers that were opened on the median host.
-    links: Option<f64>,
-    /// The real processor seconds of the median daemon.
-    cpu: Option<f64>,
-    /// The share of the time in which the machine's processors worked. Near 1, they limit the result.
-    busy: f64,
-}
-
 pub(crate) fn measure(plan: &Plan) -> Report {
-    let content = Content::new(plan.work, plan.size);
+    let content = Content::new(plan.work, plan.size, 0);
     let title = format!(
         "{content}, hosts at {} Mbit/s, source at {} Mbit/s",
         plan.mbit, plan.source_mbit
@@ -158,6 +136,7 @@ fn run(plan: &Plan, content: &Content, hosts: u16) -> [Figures; 2] {
 
     let clock = Clock::new(lab.dir(), factor);
     let cluster = form_cluster(&lab, &clock);
+    thread::sleep(SETTLE);
     let before: Vec<_> = lab.hosts().iter().map(links_opened).collect();
     clock.slow_down();
     slow_links(plan, &lab, factor);
@@ -175,88 +154,12 @@ fn run(plan: &Plan, content: &Content, hosts: u16) -> [Figures; 2] {
     [direct, shared]
 }
 
-/// Turns IPv6 off, and gives every host permanent ARP entries for all others.
-///
-/// The namespaces share one neighbour table, whose usual limit suits about 30 hosts, and permanent entries do not
-/// count towards it. ARP would also give up before its request had passed a slowed queue.
-fn fix_neighbours(lab: &Lab) {
-    let all = || lab.hosts().iter().chain([lab.source()]);
-    let mac = |host: &Host| {
-        let [.., high, low] = host.v4().octets();
-        format!("02:00:00:00:{high:02x}:{low:02x}")
-    };
-    let (batch, mut entries) = (lab.dir().join("neighbours"), String::new());
-    for host in all() {
-        let (ip, mac) = (host.v4(), mac(host));
-        writeln!(entries, "neigh replace {ip} lladdr {mac} dev eth0").unwrap();
-    }
-    fs::write(&batch, entries).unwrap();
-    for host in all() {
-        host.configure(&format!(
-            "echo 1 > /proc/sys/net/ipv6/conf/eth0/disable_ipv6
-             ip link set eth0 address {}
-             ip -batch {}",
-            mac(host),
-            batch.display()
-        ));
-    }
-}
-
-/// Starts one daemon after the other, because they would starve if all started at once.
-fn form_cluster<'lab>(lab: &'lab Lab, clock: &Clock) -> Cluster<'lab> {
-    let mut cluster = Cluster::prepare(lab, &Options::default());
-    for index in 0..lab.hosts().len() {
-        let node = cluster.node_mut(index);
-        node.set_program(clock.program());
-        node.start_and_wait();
-        let is_slowed = clock.is_read_by(node.process());
-        assert!(is_slowed, "dfnode must be linked dynamically with glibc");
-    }
-    cluster.wait_for_members(lab.hosts().len(), JOIN_TIMEOUT);
-    thread::sleep(SETTLE);
-    cluster
-}
-
 fn slow_links(plan: &Plan, lab: &Lab, factor: u32) {
     for index in 0..lab.hosts().len() {
         lab.reshape(index, Shape::Slowed(plan.mbit, factor));
     }
     lab.reshape_source(Shape::Slowed(plan.source_mbit, factor));
-    let timeout = MIN_RTO_MS * factor;
-    for host in lab.hosts().iter().chain([lab.source()]) {
-        host.configure(&format!(
-            "ip route change $(ip route show dev eth0) dev eth0 rto_min {timeout}ms"
-        ));
-    }
-}
-
-/// Runs one job for each host, and checks every output.
-fn download(lab: &Lab, origin: &Origin, content: &Content, jobs: Vec<Job>, factor: u32) -> Figures {
-    rustix::fs::sync();
-    origin.forget();
-    let counters: Vec<_> = lab.hosts().iter().map(Host::counters).collect();
-    let (busy_before, all_before) = machine_ticks();
-    let all = run_all(jobs.into_iter().map(|job| job.within(TIMEOUT)).collect());
-    let (busy, ticks) = machine_ticks();
-    let received = lab.hosts().iter().zip(counters);
-    let received = received.map(|(host, before)| host.counters().since(before).received_bytes);
-    let received = median(received.map(float).collect());
-    for (host, done) in lab.hosts().iter().zip(&all) {
-        done.expect_success(host.name());
-        content.check_and_remove(host);
-    }
-    let started = all.iter().map(|done| done.started).min().unwrap();
-    let ended = all.iter().map(|done| done.ended).max().unwrap();
-    let sent = origin.requests().iter().map(|it| it.body_bytes).sum();
-    Figures {
-        factor,
-        seconds: ((ended - started) / factor).as_secs_f64(),
-        copies: float(sent) / float(content.bytes()),
-        received: received / float(content.bytes()),
-        links: None,
-        cpu: None,
-        busy: float(busy - busy_before) / float(ticks - all_before),
-    }
+    lengthen_tcp_timeouts(lab, factor);
 }
 
 fn links_opened(host: &Host) -> f64 {
@@ -266,13 +169,4 @@ fn links_opened(host: &Host) -> f64 {
     let mut lines = done.expect_success("metrics").stdout.lines();
     let value = lines.find_map(|line| line.strip_prefix("dfnode_links_opened_total "));
     value.unwrap().parse().unwrap()
-}
-
-/// The ticks in which the machine's processors have worked, and all their ticks.
-fn machine_ticks() -> (u64, u64) {
-    let stat = fs::read_to_string("/proc/stat").unwrap();
-    let fields = stat.split_whitespace().skip(1).take(8);
-    let ticks: Vec<u64> = fields.map(|field| field.parse().unwrap()).collect();
-    let (all, idle, waiting) = (ticks.iter().sum::<u64>(), ticks[3], ticks[4]);
-    (all - idle - waiting, all)
 }
