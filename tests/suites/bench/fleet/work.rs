@@ -28,7 +28,7 @@ pub(crate) enum Work {
     File,
     /// 30 layers by their digests, with curl through the proxy, three at a time.
     Image,
-    /// Objects of 10 KB in a public bucket, with `dfnode get s3://…`. Plain curl needs no listing, and gets 64 at a time.
+    /// Objects of 10 KB in a public bucket, with `dfnode get s3://…`. Plain curl needs no listing, and gets 16 at a time.
     Bucket,
     /// Files of 10 KB by their URLs, with curl through the proxy, 16 at a time.
     Urls,
@@ -39,8 +39,8 @@ impl Work {
     const fn parallel(self) -> &'static str {
         match self {
             Self::File | Self::Image => "3",
-            Self::Bucket => "64",
-            Self::Urls => "16",
+            // More connections overflow the queue of a slow uplink, and make plain curl slower.
+            Self::Bucket | Self::Urls => "16",
         }
     }
 }
