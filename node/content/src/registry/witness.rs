@@ -45,6 +45,9 @@ const MAX_SPREAD_MS: u64 = 100_000;
 /// A host that is behind collects responses this much longer for each step of its stretch, because every batch costs
 /// handshakes with the same few keepers.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
+/// For the same reason, a host with distant keepers collects this many times as long as they took to answer, up to a limit.
+const PAUSE_PER_SEARCH: u32 = 8;
+const MAX_DISTANCE_PAUSE: Duration = Duration::from_secs(2);
 
 /// Ends the questions of a batch, once a denial has waited for [`DENIAL_TIMEOUT`].
 type Deadline<'a> = Shared<BoxFuture<'a, ()>>;
@@ -169,19 +172,22 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
 
 async fn note_all(registries: Arc<Registries>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
-    let next_batch = || async {
+    let (registries, origin) = (&registries, &origin);
+    let next_batch = |searched: Duration| async move {
+        let for_distance = (searched * PAUSE_PER_SEARCH).min(MAX_DISTANCE_PAUSE);
         // A refusal ends the pause, because the content counts as public until it is noted.
-        let refusal = registries.images.wait_for_refusal(&origin, |_| true);
-        let _ = timeout(pause(peers, ambient::seed()), refusal).await;
-        registries.images.take(&origin)
+        let refusal = registries.images.wait_for_refusal(origin, |_| true);
+        let _ = timeout(pause(peers, ambient::seed()).max(for_distance), refusal).await;
+        registries.images.take(origin)
     };
-    while let Some(sightings) = next_batch().await {
+    let mut searched = Duration::ZERO;
+    while let Some(sightings) = next_batch(searched).await {
         let has_denial = sightings.iter().any(Sighting::is_anonymous_denial);
         let deadline = async {
             if !has_denial {
                 let images = &registries.images;
                 images
-                    .wait_for_refusal(&origin, Sighting::is_anonymous_denial)
+                    .wait_for_refusal(origin, Sighting::is_anonymous_denial)
                     .await;
             }
             sleep(DENIAL_TIMEOUT).await;
@@ -189,13 +195,8 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
         let deadline = deadline.boxed().shared();
         let mut rest = sightings.into_iter();
         while !rest.as_slice().is_empty() {
-            note(
-                &registries,
-                &origin,
-                rest.by_ref().take(MAX_BATCH).collect(),
-                &deadline,
-            )
-            .await;
+            let batch = rest.by_ref().take(MAX_BATCH).collect();
+            searched = note(registries, origin, batch, &deadline).await;
         }
         let stretch = registries.client.node.hooks().stretch();
         if stretch > 1 {
@@ -209,12 +210,13 @@ fn pause(peers: u64, random: u64) -> Duration {
     Duration::from_millis(random % (spread + 1))
 }
 
+/// Returns how long the search at the keepers took.
 async fn note(
     registries: &Arc<Registries>,
     origin: &Origin,
     sightings: Vec<Sighting>,
     deadline: &Deadline<'_>,
-) {
+) -> Duration {
     // A refusal of one client must not hide what another got, so it is judged after that.
     let (mut given, mut refused) = (BTreeMap::new(), BTreeMap::new());
     for sighting in sightings {
@@ -235,11 +237,13 @@ async fn note(
             given.insert(name, sighting);
         }
     }
+    let mut searched = Duration::ZERO;
     for latest in [given, refused] {
         if !latest.is_empty() {
-            note_each(registries, origin, latest, deadline).await;
+            searched = note_each(registries, origin, latest, deadline).await;
         }
     }
+    searched
 }
 
 async fn note_each(
@@ -247,15 +251,17 @@ async fn note_each(
     origin: &Origin,
     latest: BTreeMap<String, Sighting>,
     deadline: &Deadline<'_>,
-) {
-    let Some(topic) = origin.url("/") else { return };
+) -> Duration {
+    let Some(topic) = origin.url("/") else {
+        return Duration::ZERO;
+    };
     // Tags and manifests come first, because their denial spares the questions for the blobs.
     let latest: Vec<_> = latest.into_values().rev().collect();
     let closed = |it: &Sighting| closed_note(&it.place.repository);
     let repositories: BTreeSet<_> = latest.iter().map(closed).collect();
     let mut names: Vec<_> = latest.iter().map(|it| it.place.name.clone()).collect();
     names.extend(repositories.iter().cloned());
-    let node = &registries.client.node;
+    let (node, began) = (&registries.client.node, Instant::now());
     let mut found = node.find_notes(&topic, &names, Reach::Keepers).await;
     let closures: BTreeMap<_, _> = repositories
         .into_iter()
@@ -305,6 +311,7 @@ async fn note_each(
         unsent.push(REGISTRY_NOTE.to_owned());
         node.hooks().send_notes(&topic, &unsent).await;
     }
+    found_at - began
 }
 
 /// Returns this host's new notes, with their names.
