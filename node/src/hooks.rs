@@ -67,11 +67,11 @@ impl<'a> Hooks<'a> {
     /// Whether a slow download may read the source, which spends one read of the host's budget. It takes at most a
     /// second. After a refusal, ask again in about a second.
     #[dfnode_base::compiled_once]
-    pub async fn allow_detour(&self, detour: Detour) -> bool {
+    pub async fn allow_detour(&self, task: Option<TaskId>, detour: Detour) -> bool {
         let asking = self
             .0
             .ops
-            .ask_driver(|reply| Command::Detour(detour, reply));
+            .ask_driver(|reply| Command::Detour(task, detour, reply));
         let answer = async { asking.await.ok() };
         self.0.ops.news.heartbeat.verdict(answer).await
     }

@@ -4,6 +4,9 @@
 //! Each of them sees one file. Only the host as a whole can tell that it is itself the bottleneck, where the source would
 //! only add to its load. All detours share one budget, so that a moment's trouble costs a few reads and not one for each
 //! open file.
+//!
+//! A source that has lately [lost against other zones](crate::routes) gets no detour while the host receives about as much,
+//! and the file gains blocks.
 
 use std::time::Duration;
 
@@ -47,6 +50,13 @@ pub enum Detour {
     },
 }
 
+impl Detour {
+    /// Whether nothing excuses a further wait.
+    pub(crate) fn is_overdue(self) -> bool {
+        matches!(self, Self::Stall { waited, .. } if waited >= MAX_STALL)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Detours {
     /// The moving average of the time by which timers are late.
@@ -79,7 +89,7 @@ impl Detours {
             Detour::Stall { waited, patience } => {
                 let is_recent = |at: Now| now - at < stretch.timeout(RECEIVING_TIME);
                 let waits_its_turn = !stretch.is_calm() && self.received.is_some_and(is_recent);
-                waited >= MAX_STALL || !waits_its_turn && waited >= stretch.timeout(patience)
+                detour.is_overdue() || !waits_its_turn && waited >= stretch.timeout(patience)
             }
         }
     }

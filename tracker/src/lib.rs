@@ -35,6 +35,7 @@ mod reads;
 mod registration;
 mod responses;
 mod rng;
+mod routes;
 mod scope;
 mod session;
 mod signed_url;

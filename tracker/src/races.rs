@@ -2,10 +2,11 @@
 //!
 //! A host cannot tell slow peers from its own full link without trying. It therefore reads a small part of the file, and
 //! goes on with larger parts for as long as the source is clearly faster than all its other traffic. The peers keep
-//! sending meanwhile, so a lost or failed race delays nobody.
+//! sending meanwhile, so a lost or failed race of this kind delays nobody.
 //!
 //! This module has the message, and what a host knows about its link. `task/races.rs` runs a race, and
-//! `coordinator/races.rs` lets one host at a time begin one.
+//! `coordinator/races.rs` lets one host at a time begin one. A race against other zones needs no turn, and its result lasts:
+//! see [`routes`](crate::routes).
 //!
 //! # The steps of a race
 //!
@@ -34,6 +35,7 @@ use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{TaskId, VersionId};
+use crate::routes::{RouteVerdict, Routes};
 
 /// A rate is that of the best of this many seconds, so that a short stall does not look like a slow peer.
 pub(crate) const RATED_SECONDS: usize = 3;
@@ -50,9 +52,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(32);
 /// Downloads that follow each other within this time count as one wait, like the layers of an image.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// Maximum number of messages that wait for the driver. Any of them may be lost.
-const MAX_QUEUED_MESSAGES: usize = 256;
+const MAX_QUEUED_MESSAGES: usize = 512;
 
-/// A message about a race, between a registrant and its coordinator. It may be duplicated, delayed or lost.
+/// A message about a race, between a registrant and its coordinator, or within a zone. It may be duplicated, delayed or lost.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaceMessage {
@@ -72,6 +74,13 @@ pub(crate) enum RaceStep {
     Lost { rate: u64, bytes: u64 },
     /// The source is faster, but the version is a single response. The registrant asks to read a new one for all.
     StartOver,
+    /// A gateway tells its neighbours in the zone that it tries the source. Releases up to 0.5.0 drop this step and the
+    /// next two.
+    ZoneTrial,
+    /// It tells them the result.
+    Verdict(RouteVerdict),
+    /// It tells the other gateways that it reads the source for the zone.
+    ReadsForZone,
 }
 
 /// The bytes that pass in `time` at `rate` bytes per second.
@@ -86,6 +95,9 @@ pub(crate) struct Races {
     seconds: [(u64, u64); RATED_SECONDS + 1],
     /// The most bytes of one such second since the host began to wait.
     pub(crate) best_rate: u64,
+    /// All bytes that have arrived other than by races.
+    pub(crate) other_bytes: u64,
+    pub(crate) routes: Routes,
     /// The bytes that all races have read.
     pub(crate) raced_bytes: u64,
     /// The bytes of the reads that have won in a row.
@@ -108,6 +120,7 @@ impl Races {
             self.seconds[0] = (second, 0);
         }
         self.seconds[0].1 += bytes;
+        self.other_bytes += bytes;
         self.best_rate = self.best_rate.max(self.seconds[0].1);
     }
 

@@ -2,9 +2,9 @@
 //! in one transfer. If that fails in any way, the node opens a session.
 //!
 //! A file of up to `MAX_SMALL_FILE_BYTES` has one signature and needs no session. If the first peer that the coordinator
-//! names is in the same zone and sends `Supported`, a node sends it `Ask`. It responds with one transfer, of block 2³²−1:
-//! the content, then a `Batches` message. The node opens a session after `Decline` or a failed check, if that peer has
-//! paused or is gone, and after `MAX_FILE_WAIT`.
+//! names is its supplier or in the same zone, and sends `Supported`, a node sends it `Ask`. It responds with one transfer, of
+//! block 2³²−1: the content, then a `Batches` message. The node opens a session after `Decline` or a failed check, if that
+//! peer has paused or is gone, and after `MAX_FILE_WAIT`.
 //!
 //! A crowd passes the file down a tree (`coordinator/relays.rs`). A node offers to be part of it by an even request id in
 //! its `Register`, and the coordinator then names its supplier twice. Only such a node, and the reader, let peers wait for

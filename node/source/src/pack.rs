@@ -176,6 +176,8 @@ pub struct Errand {
     pub is_validation: bool,
     /// Whether all files are known to be public.
     pub is_public: bool,
+    /// Whether the read races slow peers.
+    pub is_race: bool,
     /// The rate limits.
     pub limits: Vec<Limiter>,
 }
@@ -247,6 +249,7 @@ pub(crate) async fn read(
         range: range.clone(),
         is_validation,
         is_public,
+        is_race: request.is_race,
         limits: request.what.limits.clone(),
     };
     let Gathered {

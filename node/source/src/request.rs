@@ -66,6 +66,7 @@ pub struct ReadRequest {
     pub(crate) from_parent: Option<Arc<AtomicU64>>,
     pub(crate) expected: Option<Arc<Expected>>,
     pub(crate) is_authorized: bool,
+    pub(crate) is_race: bool,
     /// What a probe asks for. It ends at `u64::MAX` if its response must reach to the end of the file.
     pub(crate) probe: Range<u64>,
     /// Only reads of the same download continue each other's responses.
@@ -93,6 +94,7 @@ impl ReadRequest {
             from_parent: None,
             expected: None,
             is_authorized: false,
+            is_race: false,
             probe: 0..PROBE_BYTES,
             download: [0; 32],
             can_log_in: false,
@@ -124,6 +126,14 @@ impl ReadRequest {
     #[must_use]
     pub const fn with_authorization(mut self, is_authorized: bool) -> Self {
         self.is_authorized = is_authorized;
+        self
+    }
+
+    /// Says that the read races slow peers, and so must take no bytes from them.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_race(mut self, is_race: bool) -> Self {
+        self.is_race = is_race;
         self
     }
 

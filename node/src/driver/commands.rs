@@ -36,7 +36,7 @@ pub(crate) enum Command {
     /// Note that the proxy has relayed this version, which the source named at that time.
     Relayed(TaskId, VersionId, Instant),
     /// Say whether a slow download may read the source.
-    Detour(Detour, oneshot::Sender<bool>),
+    Detour(Option<TaskId>, Detour, oneshot::Sender<bool>),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
     /// List the node's current problems.
@@ -116,9 +116,9 @@ impl Driver {
             Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
             Command::Supply(task, reply) => drop(reply.send(self.supply(now, task))),
             Command::Relayed(task, version, at) => self.callers.note_relayed(task, version, at),
-            Command::Detour(_, reply) if reply.is_closed() => {}
-            Command::Detour(detour, reply) => {
-                let _ = reply.send(self.machines.tracker.allow_detour(now, detour));
+            Command::Detour(.., reply) if reply.is_closed() => {}
+            Command::Detour(task, detour, reply) => {
+                let _ = reply.send(self.machines.tracker.allow_detour(now, task, detour));
             }
             Command::Status(reply) => drop(reply.send(views.status(now))),
             Command::Warnings(reply) => {

@@ -150,7 +150,8 @@ impl Reader {
             end += file.length;
         }
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
-        let reused = reuse::find(node, pack, (&self.tasks, &wanted), files).await;
+        let sought = if errand.is_race { &[] } else { &wanted[..] };
+        let reused = reuse::find(node, pack, (&self.tasks, sought), files).await;
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
         }

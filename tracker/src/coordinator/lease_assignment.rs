@@ -63,10 +63,13 @@ impl Table {
             }
             None => return None,
             Some(meta) => {
-                if !self.may_read_on(cx.now, &to, meta.layout.blocks_per_piece()) {
+                let piece_blocks = meta.layout.blocks_per_piece();
+                if !self.may_read_on(cx.now, &to, piece_blocks) {
                     return None;
                 }
-                if !meta.ranges && leases.readers() > 0 {
+                if !meta.ranges && leases.readers() > 0
+                    || self.leaves_reading_to_other_zone(&to, piece_blocks)
+                {
                     return None;
                 }
                 Extent::Blocks {
@@ -297,6 +300,7 @@ impl Table {
         } else if ends_validation {
             self.serve_withheld(cx, limits);
         }
+        self.open_borders(cx);
         self.grant_others(cx, limits);
     }
 

@@ -61,7 +61,10 @@ impl Table {
             RaceStep::Ask { .. }
             | RaceStep::Granted { .. }
             | RaceStep::Lost { .. }
-            | RaceStep::StartOver => {}
+            | RaceStep::StartOver
+            | RaceStep::ZoneTrial
+            | RaceStep::Verdict(_)
+            | RaceStep::ReadsForZone => {}
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! If all asked its reader, that host's link would set the pace for a whole folder. Each registrant therefore gets a
 //! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on. It comes
-//! from the registrant's [circle](crate::circle), unless those are too busy or none has a supplier yet.
+//! from the registrant's [circle](crate::circle), unless those are too busy or none has a supplier yet. Only the first
+//! registrant of a zone gets a supplier in another zone.
 
 use dfnode_gossip::PeerId;
 
@@ -38,20 +39,28 @@ impl Table {
         };
         let usable = |peer: &PeerId| {
             let known = self.registrants.get(peer).filter(|it| it.asked.is_none())?;
-            let is_near = !self.zones.are_several() || self.zones.are_together(cx, peer, &to);
             let gives = *peer != to && !cx.is_isolated(peer) && !cx.view.is_leech(peer);
-            let hops = hops_of(peer, known).filter(|_| is_near && gives)?;
+            let hops = hops_of(peer, known).filter(|_| gives)?;
             Some((*peer, hops, known.relay.takers))
         };
         if let Some((supplier, ..)) = taker.relay.supplier.and_then(|(peer, _)| usable(&peer)) {
             return Some(supplier);
         }
         let readers = self.leases.out.values().map(|out| &out.holder);
-        let candidates = sample.iter().chain(readers).filter_map(usable);
+        let entrances = self.zones.entrances().filter(|_| self.zones.are_several());
+        let candidates = sample
+            .iter()
+            .chain(readers)
+            .chain(entrances)
+            .filter_map(usable);
         // A host that others wait for must not wait for one of them.
-        let candidates: Vec<_> = candidates
+        let mut candidates: Vec<_> = candidates
             .filter(|(_, hops, _)| *hops == 0 || taker.relay.takers == 0)
             .collect();
+        let is_near =
+            |peer: &PeerId| !self.zones.are_several() || self.zones.are_together(cx, peer, &to);
+        let is_in_zone = candidates.iter().any(|(peer, ..)| is_near(peer));
+        candidates.retain(|(peer, ..)| !is_in_zone || is_near(peer));
         let candidates = (0..).zip(candidates);
         let (_, (supplier, hops, _)) = candidates.min_by_key(|(place, (peer, hops, takers))| {
             let is_close = cx.view.are_close(&to, peer);
@@ -64,6 +73,9 @@ impl Table {
             let cost = u32::from(*takers) * HOPS_PER_UPLOAD + u32::from(*hops) + slowness;
             (cost + strangeness, *takers, cx.rng.draw())
         })?;
+        if !is_in_zone {
+            self.zones.set_entrance(to);
+        }
         let takers = &mut self.registrants.get_mut(&supplier)?.relay.takers;
         *takers = takers.saturating_add(1);
         self.registrants.get_mut(&to)?.relay.supplier = Some((supplier, hops.saturating_add(1)));

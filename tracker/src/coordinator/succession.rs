@@ -351,7 +351,7 @@ impl Table {
             let lease = self.next_lease(cx, limits, peer);
             self.welcome(cx, peer, 0, lease, &[]);
         }
-        self.send_borders(cx);
+        self.open_borders(cx);
         self.changed(cx.now);
     }
 

@@ -183,7 +183,9 @@ impl Table {
         }
         let lease = self.next_lease(cx, limits, from);
         self.welcome(cx, from, request, lease, holders);
-        self.send_border(cx, from, holders);
+        if !self.open_borders(cx) {
+            self.send_border(cx, from, holders);
+        }
         self.end_census_if_complete(cx, limits);
         if stalled {
             self.check_gateways(cx, from);
@@ -319,7 +321,11 @@ impl Table {
         holders: &[PeerId],
     ) {
         let peers = self.sample(cx, to, holders);
+        let supplier = self.registrants.get(&to).and_then(|it| it.relay.supplier);
         self.answer(cx, to, request, lease, peers);
+        if supplier.is_some_and(|(peer, _)| !self.zones.are_together(cx, &peer, &to)) {
+            self.send_lone_border(cx, to);
+        }
     }
 
     /// Acknowledges a report, so that the reader knows that its coordinator is alive.

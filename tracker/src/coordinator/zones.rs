@@ -5,8 +5,8 @@
 //! registrants of a zone are its gateways until they leave or stop taking part in the task. See `session/cross_zone.rs`
 //! for how gateways divide the work.
 //!
-//! A zone has six gateways, and one is replaced when the zone reports it dead. A node that wants only ranges is its own
-//! gateway.
+//! A zone has a gateway for each piece of the file, up to six, and one is replaced when the zone reports it dead. A node that
+//! wants only ranges is its own gateway. A small file needs none, because it enters each zone down a tree (`relays.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,17 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::census::{RECENT_REPORT, REPORT_TIMEOUT};
-use super::registrants::STALL_TTL;
+use super::registrants::{Registrant, STALL_TTL};
 use super::table::{Role, Table};
 use crate::context::Context;
 use crate::message::{Border, Message, Outcome, PeerRef};
 
 /// Maximum number of gateways per zone.
 const GATEWAYS_PER_ZONE: usize = 6;
-/// Maximum number of peers in other zones that are sent to one gateway.
+/// A gateway is sent a peer in each other zone for so many pieces of the file, within these bounds. Each costs messages for
+/// every block, which weigh more with the short blocks of a short file.
+const PIECES_PER_REMOTE_PEER: u32 = 4;
+const MIN_REMOTE_PEERS: usize = 2;
 const MAX_REMOTE_PEERS: usize = 12;
 /// A registrant that has been stalled for this long replaces a gateway of its zone.
 const REPLACE_GATEWAY_AFTER: Duration = Duration::from_secs(10);
@@ -35,6 +38,8 @@ struct ZoneMembers {
     gateways: Vec<PeerId>,
     /// When a stalled registrant last replaced a gateway.
     replaced: Option<Now>,
+    /// The registrant that gets a small file from another zone.
+    entrance: Option<PeerId>,
 }
 
 /// The zones of a table's registrants.
@@ -43,6 +48,8 @@ pub(super) struct Zones {
     /// Boxed, because a B-tree allocates eleven slots at once and most tables have one zone.
     by_name: BTreeMap<Zone, Box<ZoneMembers>>,
     of: BTreeMap<PeerId, Zone>,
+    /// Whether borders were sent since the version became known.
+    are_open: bool,
 }
 
 /// How suitable a registrant is as a gateway, best first.
@@ -76,6 +83,19 @@ impl Zones {
             known.unwrap_or_else(|| cx.view.zone_of(peer))
         };
         zone(one) == zone(other)
+    }
+
+    /// The hosts by which a small file enters or leaves the zones: the one that brings it in, and the gateways.
+    pub(super) fn entrances(&self) -> impl Iterator<Item = &PeerId> {
+        let zones = self.by_name.values();
+        zones.flat_map(|zone| zone.entrance.iter().chain(&zone.gateways))
+    }
+
+    pub(super) fn set_entrance(&mut self, peer: PeerId) {
+        let zone = self.of.get(&peer);
+        if let Some(zone) = zone.and_then(|zone| self.by_name.get_mut(zone)) {
+            zone.entrance = Some(peer);
+        }
     }
 
     fn gateways_of(&self, zone: &Zone) -> &[PeerId] {
@@ -120,7 +140,6 @@ impl Table {
     /// Updates the zone and gateway status of `peer` after it registered.
     pub(super) fn enter_zone(&mut self, cx: &mut Context<'_>, peer: PeerId) {
         let zone = cx.view.zone_of(&peer);
-        let before = self.zones.are_several();
         self.zones.enter(peer, zone);
         let suitability = self.suitability(cx, &peer);
         let gateways = self.zones.gateways_of(&zone);
@@ -132,7 +151,7 @@ impl Table {
             }
         } else if suitability == Suitability::Unsuitable {
             false
-        } else if gateways.len() < GATEWAYS_PER_ZONE {
+        } else if gateways.len() < self.gateway_limit(cx, &zone) {
             self.appoint(zone, peer)
         } else {
             let worst = gateways
@@ -147,18 +166,51 @@ impl Table {
                 self.appoint(zone, peer)
             })
         };
-        if self.zones.are_several() != before {
-            self.send_borders(cx);
-        } else if changed {
-            self.notify_gateways(cx, zone);
+        if changed {
+            self.notify_gateways(cx, zone, Some(peer));
         }
+    }
+
+    /// A zone has a gateway for each piece, since gateways that share less would fetch much of it twice. A leech does not
+    /// count, nor does one with a rate limit or a weak link, or without callers.
+    fn gateway_limit(&self, cx: &Context<'_>, zone: &Zone) -> usize {
+        let pieces = self.leases.meta.as_ref().map(|it| it.layout.pieces());
+        let pieces = pieces.map_or(1, |pieces| {
+            pieces.map_or(usize::MAX, |it| it.max(1) as usize)
+        });
+        let gateways = self.zones.gateways_of(zone).iter();
+        let is_slow = |it: &Registrant| it.limit < u64::MAX || it.is_background || it.is_weak();
+        let hindered = gateways
+            .filter(|it| cx.view.is_leech(it) || self.registrants.get(it).is_some_and(is_slow));
+        pieces
+            .saturating_add(hindered.count())
+            .min(GATEWAYS_PER_ZONE)
+    }
+
+    /// Appoints and informs the gateways once there are several zones and a version, whose length decides what they do.
+    /// Returns whether it did.
+    pub(super) fn open_borders(&mut self, cx: &mut Context<'_>) -> bool {
+        let are_open =
+            self.zones.are_several() && self.leases.meta.is_some() && self.role == Role::Active;
+        if std::mem::replace(&mut self.zones.are_open, are_open) || !are_open {
+            return false;
+        }
+        let zones: Vec<Zone> = self.zones.by_name.keys().copied().collect();
+        for zone in zones {
+            self.fill(cx, zone);
+        }
+        let all = self.zones.of.keys();
+        for peer in all.filter(|it| self.zones.is_gateway(it) || self.wants_parts(it)) {
+            self.send_border(cx, *peer, &[]);
+        }
+        true
     }
 
     /// Removes `peer` from its zone, and appoints a replacement if it was a gateway.
     pub(super) fn leave_zone(&mut self, cx: &mut Context<'_>, peer: &PeerId) {
         if let Some((zone, true)) = self.zones.leave(peer) {
             self.fill(cx, zone);
-            self.notify_gateways(cx, zone);
+            self.notify_gateways(cx, zone, None);
         }
     }
 
@@ -214,32 +266,46 @@ impl Table {
             .filter(|(suitability, _)| *suitability != Suitability::Unsuitable)
             .collect();
         others.sort_by_key(|(suitability, _)| *suitability);
-        for (_, peer) in others
-            .into_iter()
-            .take(GATEWAYS_PER_ZONE.saturating_sub(here.gateways.len()))
-        {
+        for (_, peer) in others.into_iter().take(
+            self.gateway_limit(cx, &zone)
+                .saturating_sub(here.gateways.len()),
+        ) {
             self.appoint(zone, peer);
         }
     }
 
-    /// Sends a [`Border`] to every gateway.
-    pub(super) fn send_borders(&self, cx: &mut Context<'_>) {
-        let zones: Vec<Zone> = self.zones.by_name.keys().copied().collect();
-        for zone in zones {
-            self.notify_gateways(cx, zone);
+    /// Sends a [`Border`] to the gateways of a zone, `except` one that is about to get its own.
+    fn notify_gateways(&self, cx: &mut Context<'_>, zone: Zone, except: Option<PeerId>) {
+        let gateways = self.zones.gateways_of(&zone).iter();
+        for gateway in gateways.filter(|it| Some(**it) != except) {
+            self.send_border(cx, *gateway, &[]);
         }
     }
 
-    fn notify_gateways(&self, cx: &mut Context<'_>, zone: Zone) {
-        for gateway in self.zones.gateways_of(&zone).to_vec() {
-            self.send_border(cx, gateway, &[]);
-        }
+    /// Whether a small file reaches `peer` without gateways: it has the file, reads it, or has a supplier.
+    fn is_in_tree(&self, peer: &PeerId) -> bool {
+        let is_small = (self.leases.meta.as_ref()).is_some_and(|meta| meta.layout.is_small());
+        let known = self.registrants.get(peer);
+        let is_served =
+            known.is_some_and(|it| !it.wants || it.has_read || it.relay.supplier.is_some());
+        is_small && (is_served || self.leases.held_by(peer) > 0)
+    }
+
+    /// Makes `to` its own gateway for a small file, because releases up to 0.5.0 get that across zones only in a session.
+    pub(super) fn send_lone_border(&self, cx: &mut Context<'_>, to: PeerId) {
+        let border = Border {
+            task: self.task,
+            gateways: vec![self.name(cx, to)],
+            outside: Vec::new(),
+        };
+        cx.send(to, Message::Border(border));
     }
 
     /// Tells a registrant whether it is a gateway. `holders` are peers that gossip says are complete.
     pub(super) fn send_border(&self, cx: &mut Context<'_>, to: PeerId, holders: &[PeerId]) {
         let zone = self.zones.of.get(&to).copied();
-        let Some(zone) = zone.filter(|_| self.zones.are_several() && self.role == Role::Active)
+        let Some(zone) = zone
+            .filter(|_| self.zones.are_open && self.role == Role::Active && !self.is_in_tree(&to))
         else {
             return;
         };
@@ -265,7 +331,7 @@ impl Table {
         );
     }
 
-    /// Lists the gateways of other zones round-robin, followed by holders in those zones. The list is rotated by
+    /// Lists the gateways of the following zones round-robin, followed by holders in those zones. The list is rotated by
     /// `position`, so that each gateway gets different peers.
     fn outside(
         &self,
@@ -274,13 +340,14 @@ impl Table {
         position: usize,
         holders: &[PeerId],
     ) -> Vec<PeerRef> {
-        let others: Vec<&[PeerId]> = self
-            .zones
-            .by_name
-            .iter()
-            .filter(|(name, _)| **name != zone)
+        let zones = &self.zones.by_name;
+        let others: Vec<&[PeerId]> = (zones.range(zone..).skip(1).chain(zones.range(..zone)))
             .map(|(_, zone)| zone.gateways.as_slice())
             .collect();
+        let pieces = self.leases.meta.as_ref().and_then(|it| it.layout.pieces());
+        let per_zone = pieces.map_or(GATEWAYS_PER_ZONE, |it| {
+            (it / PIECES_PER_REMOTE_PEER).max(1) as usize
+        });
         let turns = (0..GATEWAYS_PER_ZONE)
             .flat_map(|turn| others.iter().map(move |gateways| (turn, *gateways)));
         let gateways = turns
@@ -293,7 +360,12 @@ impl Table {
         gateways
             .chain(far)
             .filter(|peer| !cx.is_isolated(peer))
-            .take(MAX_REMOTE_PEERS)
+            .take(
+                others
+                    .len()
+                    .saturating_mul(per_zone)
+                    .clamp(MIN_REMOTE_PEERS, MAX_REMOTE_PEERS),
+            )
             .map(|peer| self.name(cx, peer))
             .collect()
     }
@@ -310,12 +382,36 @@ impl Table {
         }
         let reads = |gateway| {
             let known = self.registrants.get(gateway);
-            known.is_some_and(super::registrants::Registrant::may_read)
+            known.is_some_and(Registrant::may_read)
         };
         !self.zones.are_several()
             || self.zones.is_gateway(peer)
             || self.wants_parts(peer)
             || !self.zones.gateways().any(reads)
+    }
+
+    /// Whether a gateway of a zone with fewer leases is free to read. A zone sends out all that it reads, so equal shares
+    /// keep all trunks busy.
+    pub(super) fn leaves_reading_to_other_zone(&self, peer: &PeerId, piece_blocks: u32) -> bool {
+        let Some(own) = self.zones.of.get(peer).filter(|_| self.zones.are_several()) else {
+            return false;
+        };
+        let leases_in = |zone: &Zone| {
+            let holders = self.leases.reads().map(|(_, out)| &out.holder);
+            holders
+                .filter(|it| self.zones.of.get(it) == Some(zone))
+                .count()
+        };
+        let is_free = |gateway: &PeerId| {
+            let known = self.registrants.get(gateway);
+            known.is_some_and(|it| {
+                it.may_read() && !it.is_weak() && !it.fails && it.unspread <= piece_blocks
+            }) && !self.awaits_validation(gateway)
+                && self.leases.held_by(gateway) == 0
+                && self.is_reader(gateway)
+        };
+        let (own, mut zones) = (leases_in(own), self.zones.by_name.iter());
+        zones.any(|(name, zone)| leases_in(name) < own && zone.gateways.iter().any(is_free))
     }
 
     fn wants_parts(&self, peer: &PeerId) -> bool {
@@ -355,7 +451,10 @@ impl Table {
                 Some(_) | None => {}
             }
         }
-        self.replace_gateway_if_stalled(cx, zone, from);
+        // Without a version, all wait for the source.
+        if self.leases.meta.is_some() {
+            self.replace_gateway_if_stalled(cx, zone, from);
+        }
     }
 
     /// Replaces the longest-serving gateway with `from` if `from` has been stalled for too long.
@@ -385,7 +484,7 @@ impl Table {
             here.replaced = Some(now);
             here.gateways.remove(0);
             here.gateways.push(from);
-            self.notify_gateways(cx, zone);
+            self.notify_gateways(cx, zone, None);
         }
     }
 }

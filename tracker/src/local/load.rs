@@ -6,6 +6,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
 use crate::detours::Detour;
+use crate::ids::TaskId;
 use crate::responses::Host;
 
 impl LocalTracker {
@@ -50,9 +51,12 @@ impl LocalTracker {
         self.responses.stretch(now).factor()
     }
 
-    /// Whether the source may be read without a lease. If so, that counts against the host's budget.
+    /// Whether the source may be read without a lease, in place of the peers of `task` if that is given. If so, that counts
+    /// against the host's budget.
     #[doc(hidden)]
-    pub fn allow_detour(&mut self, now: Now, detour: Detour) -> bool {
-        context!(self, now).allow_detour(detour)
+    pub fn allow_detour(&mut self, now: Now, task: Option<TaskId>, detour: Detour) -> bool {
+        let task = task.and_then(|id| self.tasks.get(&id));
+        let mut cx = context!(self, now);
+        !task.is_some_and(|task| task.has_tried_source(&cx, detour)) && cx.allow_detour(detour)
     }
 }

@@ -3,7 +3,7 @@
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::TaskId;
+use crate::ids::{TaskId, prefix_of};
 use crate::races::{RaceMessage, RaceStep};
 
 impl LocalTracker {
@@ -20,10 +20,30 @@ impl LocalTracker {
             return;
         }
         let mut cx = context!(self, now);
-        if !matches!(message.step, RaceStep::Granted { .. }) {
-            self.coordinators.handle_race(&mut cx, from, message);
-        } else if let Some(task) = self.tasks.get_mut(&message.task) {
-            task.begin_race(&mut cx, from, message);
+        match message.step {
+            RaceStep::Ask { .. } | RaceStep::Lost { .. } | RaceStep::StartOver => {
+                self.coordinators.handle_race(&mut cx, from, message);
+            }
+            RaceStep::Granted { .. } => {
+                if let Some(task) = self.tasks.get_mut(&message.task) {
+                    task.begin_race(&mut cx, from, message);
+                }
+            }
+            step @ (RaceStep::ZoneTrial | RaceStep::Verdict(_) | RaceStep::ReadsForZone) => {
+                if let Some(task) = self.tasks.get_mut(&message.task) {
+                    task.handle_zone_step(&mut cx, &from, step);
+                }
+            }
+        }
+        self.settle(now);
+    }
+
+    /// Names the server of a task's callers. What a race shows of a server holds for all its tasks.
+    #[doc(hidden)]
+    pub fn set_source(&mut self, now: Now, id: &TaskId, authority: &str) {
+        if let Some(task) = self.tasks.get_mut(id) {
+            let hash = blake3::hash(authority.as_bytes());
+            task.source = u64::from_le_bytes(prefix_of(hash.as_bytes()));
         }
         self.settle(now);
     }
@@ -42,6 +62,12 @@ impl LocalTracker {
     pub fn is_race(&self, id: &TaskId, lease: u64) -> bool {
         let task = self.tasks.get_open(id);
         task.is_some_and(|task| task.is_race(lease))
+    }
+
+    /// Whether `peer` is known to be in another zone.
+    #[doc(hidden)]
+    pub fn is_far(&self, peer: &PeerId) -> bool {
+        self.view.is_far(peer)
     }
 
     /// This node's id.

@@ -6,11 +6,14 @@
 //! second-ranked gateway fetches overdue blocks highest first, so that the two rarely collide. A starved node fetches
 //! any block. All other nodes wait for the block to arrive in their zone.
 //!
+//! The zone that has read a block sends it to one other zone, also chosen by rendezvous hashing, and that passes it on.
+//! While a host [reads the source for its zone](crate::routes), only a starved node asks other zones.
+//!
 //! A cluster with one zone uses none of this.
 
 use std::time::Duration;
 
-use dfnode_gossip::{Now, PeerId};
+use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::neighbour::{HandshakeState, Neighbour};
 use super::{BACKGROUND_PATIENCE, QUIET, Session};
@@ -19,11 +22,15 @@ use crate::context::Context;
 use crate::ids::BlockIndex;
 use crate::message::{Border, Message, PeerRef};
 use crate::priority::Class;
+use crate::rng::Rng;
 
 /// Maximum number of concurrent cross-zone transfers per direction. A gateway's other slots serve its own zone.
 const CROSS_ZONE_TRANSFERS: usize = 6;
 /// The limit when cross-zone transfers are slow, where more would only add latency.
 const SLOW_CROSS_ZONE_TRANSFERS: usize = 2;
+/// An offer takes a round trip, so it allows blocks of so many bytes. They count as this many transfers.
+const RUN_BYTES: u32 = 256 * 1024;
+const RUN_TRANSFERS: usize = 4;
 /// Cross-zone transfers count as slow if a block takes this long.
 const SLOW: Duration = Duration::from_secs(1);
 /// A block is overdue once it has been available only in other zones for this long.
@@ -32,12 +39,18 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 const STARVED: Duration = Duration::from_secs(2);
 /// The two timeouts above are at least this multiple of the cross-zone transfer time.
 const CROSSINGS: u32 = 4;
+/// Gateways fetch nothing for this long after they were told that their zone reads the source.
+const SOURCE_NOTICE_TTL: Duration = Duration::from_secs(1);
 
 /// This node's state as a zone gateway.
 #[derive(Debug)]
 pub(super) struct ZoneGateway {
     /// The gateways of this zone, including this node. Empty if this node is not a gateway.
-    gateways: Vec<PeerId>,
+    pub(super) gateways: Vec<PeerId>,
+    /// When a host of this zone last said that it reads the source for all.
+    pub(super) source_notice: Option<Now>,
+    /// When this node last learned of blocks while it had all that it knew of.
+    pub(super) behind_since: Now,
     /// The moving average of the cross-zone transfer time per block.
     crossing: Duration,
     /// The blocks that only other zones had at the last scan.
@@ -51,6 +64,8 @@ impl ZoneGateway {
     pub(super) const fn new(now: Now) -> Self {
         Self {
             gateways: Vec::new(),
+            source_notice: None,
+            behind_since: now,
             crossing: Duration::ZERO,
             seen: BlockSet::new(),
             waited: BlockSet::new(),
@@ -89,6 +104,14 @@ pub(super) fn gateway_score(block: BlockIndex, gateway: &PeerId) -> u64 {
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
     mixed ^ (mixed >> 31)
+}
+
+/// The same for a block and a zone.
+fn zone_score(block: BlockIndex, zone: Zone) -> u64 {
+    let mix = |mixed: u64, byte: u8| Rng::new(mixed ^ u64::from(byte)).draw();
+    zone.as_str()
+        .bytes()
+        .fold(Rng::new(block.0.into()).draw(), mix)
 }
 
 impl Session {
@@ -143,7 +166,7 @@ impl Session {
     /// The blocks held by neighbours in other zones if `far`, or else in this zone.
     ///
     /// A `starved` node ignores neighbours that are not downloading, because they may be lying or dead.
-    fn held(&self, now: Now, far: bool, starved: bool) -> BlockSet {
+    pub(super) fn held(&self, now: Now, far: bool, starved: bool) -> BlockSet {
         let mut held = BlockSet::new();
         for peer in self.peers.values() {
             let lives = peer.spoke_within(now, self.stretch.timeout(QUIET));
@@ -155,22 +178,30 @@ impl Session {
         held
     }
 
-    /// Chooses the block to ask a neighbour in another zone for.
-    pub(super) fn pick_across(&self, cx: &Context<'_>, theirs: &BlockSet) -> Option<BlockIndex> {
+    /// Chooses at `most` so many blocks to ask a neighbour in another zone for.
+    pub(super) fn pick_across(
+        &self,
+        cx: &Context<'_>,
+        from: &Neighbour,
+        most: usize,
+    ) -> Vec<BlockIndex> {
         let (now, me) = (cx.now, cx.view.me());
-        let timeout = self.border_timeout(now, starved_after(self.class()));
-        let starved = now.saturating_since(self.last_gain.max(self.last_payment())) >= timeout;
-        if self.gateway.gateways.is_empty() && !starved {
-            return None;
+        let since = self.last_gain.max(self.last_payment());
+        let waited = now.saturating_since(since.max(self.gateway.behind_since));
+        let starved = waited >= self.border_timeout(now, starved_after(self.class()));
+        let is_left_to_source = self.source_notice_age(now) < SOURCE_NOTICE_TTL;
+        if (self.gateway.gateways.is_empty() || is_left_to_source) && !starved {
+            return Vec::new();
         }
         let near = self.held(now, false, starved);
-        let free: BlockSet = theirs
+        let free: BlockSet = from
+            .have
             .iter_matching(
                 [self.ledger.known()],
                 [&self.have, &self.out, &self.reading, &self.outside, &near],
             )
             .collect();
-        let other_gateways = self.other_gateways();
+        let other_gateways: Vec<PeerId> = self.fellow_gateways().collect();
         let rank = |block: BlockIndex| {
             let mine = gateway_score(block, &me);
             let better = other_gateways
@@ -178,26 +209,56 @@ impl Session {
                 .filter(|gateway| gateway_score(block, gateway) > mine);
             better.count()
         };
-        let own = || free.iter().find(|block| rank(*block) == 0);
+        let own = || free.iter().filter(|block| rank(*block) == 0);
+        let relays = self.relaying_zones(now, from);
+        let is_ours = |block: &BlockIndex| self.is_first_to_fetch(cx, from, &relays, *block);
+        let is_overdue = |block: &BlockIndex| self.gateway.waited.contains(*block);
+        let is_idle = self.downloads_across() == self.most_downloads_across();
+        let spare = || own().find(|block| is_idle || is_overdue(block));
+        // The other gateway has probably asked for its first blocks.
+        let is_flowing = waited < self.border_timeout(now, OVERDUE_AFTER);
+        let asked = usize::from(is_flowing) * self.most_downloads_across();
         let late = || {
-            let waited = free
-                .iter()
-                .filter(|block| self.gateway.waited.contains(*block));
-            waited.filter(|block| rank(*block) == 1).last()
+            let second = free.iter().filter(is_overdue).filter(|it| rank(*it) == 1);
+            second.skip(asked).last()
         };
         let any = || free.iter().last().filter(|_| starved);
-        own().or_else(late).or_else(any)
+        let mut blocks: Vec<BlockIndex> = own().filter(is_ours).take(most).collect();
+        if blocks.is_empty() {
+            blocks.extend(spare().or_else(late).or_else(any));
+        }
+        blocks
     }
 
-    /// The other gateways that may be relied on.
-    fn other_gateways(&self) -> Vec<&PeerId> {
+    /// The zones besides that of `holder` whose gateways are downloading too.
+    fn relaying_zones(&self, now: Now, holder: &Neighbour) -> Vec<Zone> {
+        let relays = self.peers.values().filter(|peer| {
+            let is_live = peer.is_partner() && peer.spoke_within(now, self.stretch.timeout(QUIET));
+            peer.far && peer.zone != holder.zone && peer.wants && is_live
+        });
+        relays.map(|peer| peer.zone).collect()
+    }
+
+    /// Whether to take a block from `holder` now. The zone that read it should send it only once, to the zone that ranks
+    /// first for it, which passes it on to the others.
+    fn is_first_to_fetch(
+        &self,
+        cx: &Context<'_>,
+        holder: &Neighbour,
+        relays: &[Zone],
+        block: BlockIndex,
+    ) -> bool {
+        let signer = self.ledger.signer(block);
+        let is_origin = signer.is_some_and(|signer| cx.view.zone_of(&signer) == holder.zone);
+        let ours = zone_score(block, cx.view.zone_of(&cx.view.me()));
+        !is_origin || relays.iter().all(|zone| zone_score(block, *zone) < ours)
+    }
+
+    /// Whether another gateway may be relied on.
+    pub(super) fn is_working_gateway(&self, gateway: &PeerId) -> bool {
         let works =
             |peer: &Neighbour| !peer.silent && (peer.wants || peer.state != HandshakeState::Known);
-        self.gateway
-            .gateways
-            .iter()
-            .filter(|gateway| self.peers.get(gateway).is_some_and(works))
-            .collect()
+        self.peers.get(gateway).is_some_and(works)
     }
 
     /// A timeout of at least `least`, extended when cross-zone transfers are slow.
@@ -243,10 +304,21 @@ impl Session {
         }
     }
 
-    /// How many more downloads from other zones may start.
+    /// The most blocks that answer one offer from another zone.
+    pub(super) fn run_across(&self) -> u32 {
+        let block_bytes = self.meta.as_ref().map(|meta| meta.layout.block_bytes());
+        block_bytes.map_or(1, |bytes| (RUN_BYTES / bytes).max(1))
+    }
+
+    /// Short blocks would not fill a distant link, so more of them may be on their way.
+    fn most_downloads_across(&self) -> usize {
+        self.across() * (self.run_across() as usize).div_ceil(RUN_TRANSFERS)
+    }
+
+    /// How many more blocks may be requested from other zones.
     pub(super) fn downloads_across(&self) -> usize {
         let inbound = self.peers.values().filter(|peer| peer.far);
-        self.across()
+        self.most_downloads_across()
             .saturating_sub(inbound.map(|peer| peer.inbound as usize).sum())
     }
 

@@ -35,6 +35,7 @@ impl Session {
         };
         let (task, blocks) = (self.task, self.blocks());
         let mut is_new = false;
+        let was_level = !self.ledger.known().has_beyond(&self.have);
         for batch in batches {
             if batch.version != version || cx.signs_falsely(&batch.signer) {
                 continue;
@@ -59,6 +60,9 @@ impl Session {
             }
         }
         if is_new {
+            if was_level {
+                self.gateway.behind_since = cx.now;
+            }
             self.request_offers(cx);
         }
         Ok(())

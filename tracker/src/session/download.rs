@@ -78,9 +78,9 @@ impl Session {
         } else {
             self.run_blocks(cx, cx.slots.downloads.pool(self.class()), &from)
         };
-        let run = self.run_from(first, &from, most.min(runs::allowed_by(offer.grant)));
-        for block in run.clone() {
-            self.request(cx, from, offer, BlockIndex(block), block + 1 == run.end);
+        let run = self.run_from(cx, first, &from, most.min(runs::allowed_by(offer.grant)));
+        for block in &run {
+            self.request(cx, from, offer, *block, Some(block) == run.last());
         }
         self.arm_tick(cx.now);
     }

@@ -25,6 +25,7 @@ mod seeding;
 mod strangers;
 mod upload;
 mod window;
+mod zone_supply;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -125,7 +125,7 @@ impl Session {
                 continue;
             };
             if peer.far {
-                if across > 0 && blocks > 0 && self.pick_across(cx, &peer.have).is_some() {
+                if across > 0 && blocks > 0 && !self.pick_across(cx, peer, 1).is_empty() {
                     across -= 1;
                     blocks -= 1;
                     recipients.push(id);

@@ -1,6 +1,6 @@
 //! Chooses the block to request from a neighbour.
 
-use std::ops::Range;
+use std::iter;
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
@@ -74,7 +74,7 @@ impl Session {
             return Some(block);
         }
         if self.is_far(from) {
-            return self.pick_across(cx, theirs);
+            return self.pick_across(cx, self.peers.get(from)?, 1).pop();
         }
         let busy = self.not_to_ask(from);
         let (front, due) = self.front;
@@ -110,9 +110,24 @@ impl Session {
             .or_else(|| self.pick_hedge(cx.now, theirs, from))
     }
 
-    /// The run of at most `most` blocks that begins at `first`, and goes on while `from` holds free blocks.
-    pub(super) fn run_from(&self, first: BlockIndex, from: &PeerId, most: u32) -> Range<u32> {
+    /// The run of at most `most` blocks that begins at `first`, and goes on while `from` holds free blocks. From another
+    /// zone, it has only this gateway's blocks.
+    pub(super) fn run_from(
+        &self,
+        cx: &Context<'_>,
+        first: BlockIndex,
+        from: &PeerId,
+        most: u32,
+    ) -> Vec<BlockIndex> {
         let peer = self.peers.get(from);
+        if let Some(peer) = peer.filter(|it| it.far) {
+            let run = self.pick_across(cx, peer, self.downloads_across().min(most as usize));
+            return if run.first() == Some(&first) {
+                run
+            } else {
+                vec![first]
+            };
+        }
         let can_follow = |block: &u32| {
             let block = BlockIndex(*block);
             self.is_free(block)
@@ -120,7 +135,7 @@ impl Session {
                 && peer.is_some_and(|peer| peer.have.contains(block))
         };
         let following = (first.0 + 1..first.0 + most).take_while(can_follow);
-        first.0..following.last().unwrap_or(first.0) + 1
+        iter::once(first).chain(following.map(BlockIndex)).collect()
     }
 
     /// The blocks that are held, on their way, unwanted, or expected from another than `peer`.

@@ -1,4 +1,4 @@
-//! Runs: consecutive blocks that share one offer and one slot at each end.
+//! Runs: blocks that share one offer and one slot at each end. Within a zone they are consecutive.
 //!
 //! On a fast link a block passes in less time than its offer costs. The holder therefore writes into the offer's id how
 //! many blocks it allows, and the receiver may answer with that many `Want` messages. Released nodes allow one block,
@@ -59,11 +59,9 @@ fn blocks_at(excess: u64, block_bytes: u32, most_bytes: u64) -> u32 {
 
 impl Session {
     /// The longest run that this node exchanges with `peer` in the direction of `slots`.
-    ///
-    /// Blocks travel singly between zones, where gateways divide them one by one.
     pub(super) fn run_blocks(&self, cx: &Context<'_>, slots: &SlotPool, peer: &PeerId) -> u32 {
         if self.is_far(peer) {
-            return 1;
+            return self.run_across();
         }
         self.near_run_blocks(cx, slots)
     }

@@ -18,6 +18,8 @@ mod spreading;
 mod state;
 mod versions;
 mod window;
+mod zone_judge;
+mod zone_race;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -102,6 +104,8 @@ pub(crate) struct Task {
     alone_emitted: bool,
     dispute: Dispute,
     losses: Losses,
+    /// Stands for the server that its callers name. Tasks with one source share their [route](crate::routes).
+    pub(crate) source: u64,
     pace: Option<Box<Pace>>,
     /// What the coordinator is told of the disk, once that has been behind.
     disk_limit: Option<DiskLimit>,
@@ -139,6 +143,7 @@ impl Task {
             alone_emitted: false,
             dispute: Dispute::default(),
             losses: Losses::default(),
+            source: 0,
             pace: None,
             disk_limit: None,
             file_request: None,

@@ -51,8 +51,25 @@ impl Task {
         if self.session.neighbour_count() >= CROWD_NEIGHBOURS {
             cx.races.note_crowd(now);
         }
-        let pace = self.pace.get_or_insert_with(|| {
+        let is_due = now >= self.begin_pace(now).sampled + SAMPLE_PERIOD;
+        self.watch_zone(cx);
+        if !is_due {
+            return;
+        }
+        let has_sample = self.sample_rate(now);
+        if let Some(race) = self.race() {
+            if !self.races_for_zone() && (!race.is_proven || race.responded.is_none()) {
+                self.send_race_step(cx, RaceStep::Ask { rate: race.rate });
+            }
+        } else if has_sample && let Some(rate) = self.rate_to_beat(cx) {
+            self.send_race_step(cx, RaceStep::Ask { rate });
+        }
+    }
+
+    pub(super) fn begin_pace(&mut self, now: Now) -> &Pace {
+        self.pace.get_or_insert_with(|| {
             Box::new(Pace {
+                began: now,
                 sampled: now,
                 bytes: 0,
                 total_bytes: 0,
@@ -60,19 +77,10 @@ impl Task {
                 rates: VecDeque::new(),
                 not_before: now,
                 race: None,
+                for_zone: None,
+                behind: None,
             })
-        });
-        if now < pace.sampled + SAMPLE_PERIOD {
-            return;
-        }
-        let has_sample = self.sample_rate(now);
-        if let Some(race) = self.race() {
-            if !race.is_proven || race.responded.is_none() {
-                self.send_race_step(cx, RaceStep::Ask { rate: race.rate });
-            }
-        } else if has_sample && let Some(rate) = self.rate_to_beat(cx) {
-            self.send_race_step(cx, RaceStep::Ask { rate });
-        }
+        })
     }
 
     /// Counts a block from a peer, or from a read that is not a race.
@@ -181,12 +189,12 @@ impl Task {
         let block_rate = block_bytes / unseen_for.max(RATED_SECONDS as u64);
         let unseen_rate = in_flight as u64 * block_bytes / unseen_for.max(RATED_SECONDS as u64);
         let rate = cx.races.rate(now).max(own_rate).max(unseen_rate);
-        let limit = session.limit.map_or(u64::MAX, |it| it.bytes_per_sec);
+        let limit = self.lowest_limit().map_or(u64::MAX, |it| it.bytes_per_sec);
         // Even a host that uses its limit may wait for a peer's turn, which takes as long as a further block.
         let is_limited = rate.max(unseen_rate + block_rate) > limit / 2;
-        let may_help = cx
-            .detours
-            .may_help(now, cx.stretch(), Detour::Trial { rate });
+        let trial = Detour::Trial { rate };
+        let may_help =
+            cx.detours.may_help(now, cx.stretch(), trial) && !self.has_tried_source(cx, trial);
         if is_limited || !may_help || session.trails_its_equals() {
             return None;
         }

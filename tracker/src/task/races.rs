@@ -123,14 +123,30 @@ impl Task {
             };
             self.last_missing_run(&meta, blocks_of(won.saturating_mul(growth)))
         };
+        let judged_from = run.start + blocks_of(won.min(proof));
+        self.begin_race_read(cx, meta, run, rate);
+        if let Some(race) = self.pace.as_mut().and_then(|pace| pace.race.as_mut()) {
+            (race.spent, race.is_proven, race.judged_from) = (spent, is_proven, judged_from);
+        }
+    }
+
+    /// Starts a read of `run` that has to beat `rate`.
+    pub(super) fn begin_race_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        meta: Meta,
+        run: Range<u32>,
+        rate: u64,
+    ) {
         let id = cx.rng.draw() | 1;
         let Some(pace) = &mut self.pace else { return };
+        pace.for_zone = None;
         pace.race = Some(Race {
             lease: id,
             rate,
-            spent,
-            is_proven,
-            judged_from: run.start + blocks_of(won.min(proof)),
+            spent: 0,
+            is_proven: false,
+            judged_from: run.start,
             responded: None,
         });
         let extent = if meta.single {
@@ -218,6 +234,9 @@ impl Task {
             // The source has other bytes by now, with which a streaming caller could not go on.
             return self.race_failed(cx, &SourceFailure::Changed);
         }
+        if self.races_for_zone() {
+            return self.note_zone_block(cx, race.lease, block);
+        }
         let (Some(read), Some((responded, raced_before))) =
             (self.reads.get_mut(&race.lease), race.responded)
         else {
@@ -276,6 +295,7 @@ impl Task {
 
     /// Ends the race, and leaves the download to the peers for a while.
     pub(super) fn race_failed(&mut self, cx: &mut Context<'_>, failure: &SourceFailure) {
+        self.fail_zone_race(cx, failure);
         self.stop_race(cx);
         cx.races.note_loss(cx.now);
         let pause = match failure {

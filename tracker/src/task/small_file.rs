@@ -56,7 +56,10 @@ impl Task {
                 }
                 self.session.choose_neighbours(cx, &unlinked);
             }
-        } else if self.file_request.is_none() && self.ask_for_file(cx, peers).is_none() {
+        } else if self.file_request.is_none()
+            && !self.races_for_zone()
+            && self.ask_for_file(cx, peers).is_none()
+        {
             let count = if self.session.live_neighbours() < SMALL_FILE_NEIGHBOURS {
                 peers.len()
             } else {
@@ -94,10 +97,15 @@ impl Task {
         let (session, named) = (&self.session, peers.first()?);
         let holder = named.peer;
         let wants_all = session.wants && session.have.is_empty() && session.outside.is_empty();
-        let is_near = may_support(cx, &holder) && !cx.view.is_far(&holder);
+        let is_far = cx.view.is_far(&holder);
+        // Only a supplier brings the file into this zone for all.
+        let is_usable = may_support(cx, &holder) && (!is_far || peers.get(1) == Some(named));
         let is_first_try = !self.has_asked_for_file && session.neighbour_count() == 0;
-        if !wants_all || !is_near || !is_first_try || session.limit.is_some() {
+        if !wants_all || !is_usable || !is_first_try || session.limit.is_some() {
             return None;
+        }
+        if is_far && self.read_for_zone(cx, &holder) {
+            return Some(());
         }
         if !cx.links.contains_key(&holder) {
             cx.out.push_back(Output::Connect {

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
+use super::zone_judge::{Sample, ZoneRace};
 use crate::blocks::BlockSet;
 use crate::message::PeerRef;
 
@@ -54,6 +55,8 @@ pub(super) struct Losses {
 /// How fast a download gets its blocks. It exists while callers wait for a file of known length.
 #[derive(Debug)]
 pub(super) struct Pace {
+    /// When the callers began to wait.
+    pub(super) began: Now,
     /// When the running measurement began, and the bytes that have arrived since, other than by a race.
     pub(super) sampled: Now,
     pub(super) bytes: u64,
@@ -66,6 +69,10 @@ pub(super) struct Pace {
     pub(super) not_before: Now,
     /// The latest read of a race, which may have ended.
     pub(super) race: Option<Race>,
+    /// Present if that is a race against other zones.
+    pub(super) for_zone: Option<ZoneRace>,
+    /// The beginning of the running measurement of what other zones deliver.
+    pub(super) behind: Option<Sample>,
 }
 
 /// One read of a [race](crate::races).

@@ -123,10 +123,16 @@ proptest! {
 
 #[test]
 fn the_steps_of_races_have_fixed_bytes() {
-    use crate::races::RaceStep::{Ask, Granted, Lost, StartOver};
+    use crate::races::RaceStep::{self, Ask, Granted, Lost, ReadsForZone, StartOver, ZoneTrial};
 
     let task = crate::TaskId::from_bytes([7; 32]);
     let version = crate::VersionId::derive("etag", b"1");
+    let verdict = crate::routes::RouteVerdict {
+        zone: dfnode_gossip::Zone::try_new("a").expect("a short name"),
+        rate: 9,
+        bytes: 8,
+        source_won: true,
+    };
     for (step, length, tail) in [
         (Ask { rate: 9 }, 66, &[0, 9][..]),
         (
@@ -138,6 +144,9 @@ fn the_steps_of_races_have_fixed_bytes() {
         ),
         (Lost { rate: 9, bytes: 8 }, 67, &[2, 9, 8]),
         (StartOver, 65, &[3]),
+        (ZoneTrial, 65, &[4]),
+        (RaceStep::Verdict(verdict), 70, &[5, 1, b'a', 9, 8, 1]),
+        (ReadsForZone, 65, &[6]),
     ] {
         let message = RaceMessage {
             task,

@@ -194,7 +194,9 @@ async fn read(
             Err(StreamError::Stalled(patience)) => {
                 let waited = began.elapsed();
                 if delay + waited + patience > MAX_WAIT
-                    || hooks.allow_detour(Detour::Stall { waited, patience }).await
+                    || hooks
+                        .allow_detour(None, Detour::Stall { waited, patience })
+                        .await
                 {
                     return Err(StreamError::Stalled(patience));
                 }

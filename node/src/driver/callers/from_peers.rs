@@ -302,7 +302,10 @@ impl<'a> Supplier<'a> {
             return Ok(());
         };
         if let Some(detour) = self.pace.detour(reason, availability) {
-            let asking = self.context.request(|reply| Report::Detour(detour, reply));
+            let task = self.to.task;
+            let asking = self
+                .context
+                .request(|reply| Report::Detour(task, detour, reply));
             if asking.await != Some(true) {
                 self.pace.note_refusal();
                 return Ok(());

@@ -113,7 +113,7 @@ impl Callers {
             let gain = sums[&waiting.authority()];
             let is_guest = waiting.awaits_digest(tasks, caller.task);
             let can_leave = is_guest || supply.is_none();
-            let allow = |detour| can_leave && machines.tracker.allow_detour(now, detour);
+            let allow = |detour| can_leave && machines.tracker.allow_detour(now, None, detour);
             let is_over = waiting
                 .patience
                 .as_mut()

@@ -183,8 +183,8 @@ impl Callers {
                 drop(stage.send(self.route(now, machines, tasks, job, moved)));
             }
             Report::IsAlone(reply) => drop(reply.send(is_alone)),
-            Report::Detour(detour, reply) => {
-                let _ = reply.send(machines.tracker.allow_detour(now, detour));
+            Report::Detour(task, detour, reply) => {
+                let _ = reply.send(machines.tracker.allow_detour(now, Some(task), detour));
             }
             Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
             Report::Compared(caller, newer) => {

@@ -26,7 +26,7 @@ pub(in crate::driver) enum Report {
     /// The caller asks whether this node has no peers.
     IsAlone(oneshot::Sender<bool>),
     /// The caller asks whether it may read the source beside slow peers.
-    Detour(Detour, oneshot::Sender<bool>),
+    Detour(TaskId, Detour, oneshot::Sender<bool>),
     /// The cache seems to have room for a task that is being streamed.
     HasRoom(TaskId),
     /// The versions that lie aside have been compared with that of the caller's task. One may be newer.

@@ -6,11 +6,12 @@ use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination,
 use dfnode_api::get::{Claim, GetError, GetRequest, SourcePolicy};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
-use dfnode_source::Redacted;
+use dfnode_source::{Redacted, authority};
 use dfnode_store::version_id;
 use dfnode_tracker::{TaskId, VersionId};
 use tokio::sync::watch;
 use tracing::debug;
+use url::Url;
 
 use super::audit::Audit;
 use super::hub_check::HubCheck;
@@ -201,6 +202,9 @@ impl Callers {
         tasks.publish(now, machines, asked_for);
         self.register(now, machines, task, &waiting, part_of(request));
         tasks.report_limit(now, &mut machines.tracker, &task);
+        machines
+            .tracker
+            .set_source(now, &task, &server_of(&request.url));
         self.waiting.insert(caller, waiting);
         self.active
             .entry(task)
@@ -227,4 +231,12 @@ impl Callers {
 pub(crate) fn has_host(request: &GetRequest) -> bool {
     let mut names = request.headers.iter().map(|(name, _)| name.trim());
     names.any(|name| name.eq_ignore_ascii_case("host"))
+}
+
+/// The server that `url` names, which for a store or hub may be its endpoint.
+fn server_of(url: &Url) -> String {
+    let endpoint = url.query_pairs().find(|(name, _)| name == "endpoint");
+    let endpoint = endpoint.filter(|_| !url.scheme().starts_with("http"));
+    let endpoint = endpoint.and_then(|(_, endpoint)| endpoint.parse().ok());
+    authority(endpoint.as_ref().unwrap_or(url))
 }

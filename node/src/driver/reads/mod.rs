@@ -172,6 +172,7 @@ impl Reads {
         let mut request = request
             .for_source(self.extent_for(task, request, lease.extent), limits)
             .with_authorization(is_authorized)
+            .with_race(is_race)
             .with_first_response(first)
             .with_download(*task.as_bytes())
             .with_parents(self.context.parents.as_ref(), || request.may_cross())

@@ -92,7 +92,10 @@ impl FailoverBody {
         let due = known.and_then(|it| it.keep_alive_at).unwrap_or(first_due);
         let waited = patience + (now - noticed);
         let hooks = self.source.shared.node.hooks();
-        let is_allowed = hooks.allow_detour(Detour::Stall { waited, patience }).await;
+        let task = self.node.as_ref().and_then(|node| node.task());
+        let is_allowed = hooks
+            .allow_detour(task, Detour::Stall { waited, patience })
+            .await;
         self.stall = Some(Stall {
             noticed,
             done_bytes,

@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dfnode_gossip::Zone;
+
 use super::cluster::{Cluster, bytes, task};
+use crate::detours::Detour;
 use crate::message::{Have, Message, Outcome};
 use crate::output::Output;
+use crate::races::{RaceMessage, RaceStep};
+use crate::routes::RouteVerdict;
 use crate::tracker::{PieceReport, Tracker};
 
 const MOMENT: Duration = Duration::from_millis(100);
@@ -95,6 +100,7 @@ fn only_gateways_get_peers_in_other_zones() {
         cluster.want(node);
     }
     cluster.pass(MOMENT * 6);
+    cluster.head(cluster.reads()[0].1);
     let zone_of = |peer| {
         let node = (0..zones.len()).find(|node| cluster.peer(*node) == peer);
         zones[node.expect("a member")]
@@ -220,4 +226,38 @@ fn a_false_holder_cannot_starve_its_zone() {
     for node in (0..8).filter(|node| *node != liar) {
         assert_eq!(cluster.completions(node), 1, "node {node}");
     }
+}
+
+#[test]
+fn a_stall_is_no_reason_to_read_a_source_that_has_lost() {
+    let (mut cluster, _) = crowd(&ZONES, &[], MOMENT);
+    let reader = cluster.reads()[0].1;
+    let (node, mate) = if reader < 4 { (4, 5) } else { (0, 1) };
+    let (now, mate) = (cluster.now, cluster.peer(mate));
+    let message = RaceMessage {
+        task: task(),
+        version: cluster.version(reader),
+        step: RaceStep::Verdict(RouteVerdict {
+            zone: Zone::try_new(ZONES[reader]).expect("a short name"),
+            rate: 100_000,
+            bytes: 1 << 20,
+            source_won: false,
+        }),
+    };
+    let tracker = &mut cluster.nodes[node];
+    let stall = |seconds| Detour::Stall {
+        waited: Duration::from_secs(seconds),
+        patience: Duration::from_secs(6),
+    };
+    assert!(tracker.allow_detour(now, Some(task()), stall(6)));
+    tracker.handle_race_message(now, mate, &message);
+    assert!(!tracker.allow_detour(now, Some(task()), stall(6)));
+    assert!(tracker.allow_detour(now, Some(task()), stall(60)));
+    assert!(tracker.allow_detour(now, None, stall(6)));
+    let (later, patience) = (now + Duration::from_secs(1), Duration::from_secs(1));
+    let silence = Detour::Stall {
+        waited: patience,
+        patience,
+    };
+    assert!(tracker.allow_detour(later, Some(task()), silence));
 }

@@ -1,0 +1,89 @@
+//! What a gateway knows of its zone's supply, for the [choice](crate::routes) between other zones and the source.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use dfnode_gossip::{Now, PeerId, Zone};
+
+use super::Session;
+use crate::blocks::BlockSet;
+use crate::context::Context;
+use crate::layout::Layout;
+
+impl Session {
+    /// Whether this node is the first of its zone's gateways that downloads, and passes blocks on.
+    pub(crate) fn leads_its_zone(&self, cx: &Context<'_>) -> bool {
+        let mut gateways = (self.gateway.gateways.iter()).filter(|it| !cx.view.is_leech(it));
+        let first = gateways.find(|it| **it == cx.view.me() || self.is_working_gateway(it));
+        first == Some(&cx.view.me()) && !cx.view.leech()
+    }
+
+    pub(crate) const fn gateway_count(&self) -> usize {
+        self.gateway.gateways.len()
+    }
+
+    pub(crate) fn fellow_gateways(&self) -> impl Iterator<Item = PeerId> {
+        let gateways = self.gateway.gateways.iter().copied();
+        gateways.filter(|it| self.is_working_gateway(it))
+    }
+
+    /// The neighbours in this zone.
+    pub(crate) fn zone_mates(&self) -> impl Iterator<Item = PeerId> {
+        let mates = self.peers.iter().filter(|(_, peer)| !peer.far);
+        mates.map(|(id, _)| *id)
+    }
+
+    /// The other zones in which this node has partners.
+    pub(crate) fn other_zones(&self) -> Vec<Zone> {
+        let far = self.peers.values().filter(|it| it.far && it.is_partner());
+        let mut zones: Vec<Zone> = far.map(|peer| peer.zone).collect();
+        zones.sort_unstable();
+        zones.dedup();
+        zones
+    }
+
+    /// The wanted blocks that other zones have, and this one lacks.
+    pub(crate) fn only_in_other_zones(&self, now: Now) -> BlockSet {
+        let mut blocks = self.held(now, true, false);
+        for needless in [&self.have, &self.outside, &self.held(now, false, false)] {
+            blocks.subtract(needless);
+        }
+        blocks
+    }
+
+    /// From the first such block to the last wanted one of the consecutive pieces that have some.
+    pub(crate) fn run_of_other_zones(&self, now: Now, layout: &Layout) -> Range<u32> {
+        let elsewhere = self.only_in_other_zones(now);
+        let mut blocks = elsewhere.iter();
+        let Some(first) = blocks.next() else {
+            return 0..0;
+        };
+        let mut piece = layout.piece_of(first);
+        for next in blocks.map(|block| layout.piece_of(block)) {
+            if next.0 > piece.0 + 1 {
+                break;
+            }
+            piece = next;
+        }
+        let mut wanted = BlockSet::new();
+        wanted.insert_run(first.0..layout.blocks_of(piece).end);
+        for needless in [&self.have, &self.outside, &self.held(now, false, false)] {
+            wanted.subtract(needless);
+        }
+        first.0..wanted.iter().last().unwrap_or(first).0 + 1
+    }
+
+    /// Notes that a host of this zone reads the source for it.
+    pub(crate) const fn note_source_notice(&mut self, now: Now) {
+        self.gateway.source_notice = Some(now);
+    }
+
+    pub(crate) const fn forget_source_notice(&mut self) {
+        self.gateway.source_notice = None;
+    }
+
+    pub(crate) fn source_notice_age(&self, now: Now) -> Duration {
+        let notice = self.gateway.source_notice;
+        notice.map_or(Duration::MAX, |at| now.saturating_since(at))
+    }
+}
