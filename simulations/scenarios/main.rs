@@ -13,6 +13,7 @@ mod record;
 mod replays;
 mod rollouts;
 mod samples;
+mod sites;
 mod sources;
 mod trial;
 mod view;

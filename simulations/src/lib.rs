@@ -52,7 +52,7 @@ pub use plot::{PlotError, plot_crowd, plot_growth};
 pub use preheat::{Preheat, PreheatReport, run_preheat};
 pub use record::{RecordReport, run_record};
 pub use report::{Crowd, Outcome, Report, Sample, Traffic};
-pub use rollout::{Abort, Rollout, RolloutReport, Slowdown, Stop, Tally, Work, run_rollout};
+pub use rollout::{Abort, Rollout, RolloutReport, Sites, Slowdown, Stop, Tally, Work, run_rollout};
 pub use scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
 pub use view::{ViewReport, run_view};
 pub use world::{Progress, run, run_with_progress};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::value_parser;
 use dfnode_simulations::{
-    Overload, Rollout, RolloutReport, Slowdown, Stop, Tally, Work, run_rollout,
+    Overload, Rollout, RolloutReport, Sites, Slowdown, Stop, Tally, Work, run_rollout,
 };
 
 use super::size;
@@ -34,6 +34,18 @@ pub(crate) struct RolloutArgs {
     /// The rate of the source's link.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(1..))]
     source_mbit: u64,
+    /// The number of zones.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    zones: u16,
+    /// The rate of each zone's trunk.
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(1..))]
+    trunk_mbit: u64,
+    /// Its rate out of the zone, if that differs.
+    #[arg(long, value_parser = value_parser!(u64).range(1..))]
+    upward_mbit: Option<u64>,
+    /// The round trip between two zones, and to the source.
+    #[arg(long, default_value = "40ms", value_parser = humantime::parse_duration)]
+    round_trip: Duration,
     /// The processors of each host.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u64).range(1..=1024))]
     processors: u64,
@@ -68,6 +80,10 @@ impl RolloutArgs {
         let mut plan = Rollout {
             host_mbit: self.host_mbit,
             source_mbit: self.source_mbit,
+            sites: (self.zones > 1).then(|| Sites {
+                up_mbit: self.upward_mbit.unwrap_or(self.trunk_mbit),
+                ..Sites::new(self.zones.into(), self.trunk_mbit, self.round_trip)
+            }),
             processors: self.processors,
             first_byte: self.first_byte,
             is_linked: self.linked,
@@ -162,6 +178,12 @@ fn print_hosts(plan: &Rollout, run: &RolloutReport) {
         spread(&run.links, |it| it.to_string())
     );
     println!("  bytes received: {}", spread(&run.received, percent));
+    if plan.sites.is_some() {
+        println!(
+            "  into the busiest zone: {:.2} copies",
+            plan.copies_into_zone(run)
+        );
+    }
 }
 
 fn print_tallies(

@@ -91,7 +91,11 @@ impl World<'_> {
         for (number, work) in self.plan.works.iter().enumerate() {
             let (first, last) = (micros(work.begins.start), micros(work.begins.end));
             for host in 0..self.plan.hosts {
-                let at = first + self.rng.below(last - first) * u64::from(host > 0);
+                let at = match work.turns.iter().find(|(one, _)| *one == host) {
+                    Some((_, at)) => micros(*at),
+                    None if !work.turns.is_empty() => continue,
+                    None => first + self.rng.below(last - first) * u64::from(host > 0),
+                };
                 for _ in 0..work.at_once {
                     self.ask_for_next(at, host, number);
                 }

@@ -8,7 +8,7 @@
 //! real one runs in bursts.
 //!
 //! A link's queue holds a fixed number of bytes, so it takes longer on a slow link. Messages and host checks wait there
-//! behind blocks, and full queues drop packets.
+//! behind blocks, and full queues drop packets. So does the trunk of a [zone](Sites).
 
 mod callers;
 mod host_checks;
@@ -21,6 +21,7 @@ mod processor;
 mod source;
 mod streams;
 mod transfers;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -39,8 +40,10 @@ pub use self::plan::{Abort, Rollout, RolloutReport, Slowdown, Stop, Tally, Work}
 use self::ports::{Port, Speed};
 use self::processor::Processor;
 use self::source::{Read, ReadKey};
-use self::streams::Stream;
+use self::streams::{Ack, Stream};
 use self::transfers::UploadKey;
+pub use self::zones::Sites;
+use self::zones::Trunk;
 use crate::event_queue::EventQueue;
 use crate::world::micros;
 
@@ -55,10 +58,11 @@ enum Event {
     Input(usize, Box<Input>),
     /// A host's other processors have done their part of an input.
     Prepared(usize, Box<Input>),
-    /// A frame reaches the queue of its receiver's link.
+    /// A frame reaches the next queue on its way.
     Switched(Box<Frame>),
     Arrives(Box<Frame>),
     LaneOpens(usize),
+    Acknowledged(Ack),
     Responds(ReadKey),
     /// A read that yields looks whether it may go on.
     ReadsOn(ReadKey),
@@ -92,6 +96,7 @@ struct World<'a> {
     files: Vec<File>,
     uplinks: Vec<Port>,
     downlinks: Vec<Port>,
+    trunks: Vec<Trunk>,
     streams: Vec<Stream>,
     reads: BTreeMap<ReadKey, Read>,
     /// The host checks that have no answer yet.
@@ -159,8 +164,9 @@ impl<'a> World<'a> {
     fn new(plan: &'a Rollout) -> Self {
         let mut rng = Rng::new(plan.seed);
         // Nobody lies here, so a signature only costs simulated time.
-        let config = Config {
+        let config = |host| Config {
             verify: |_, _, _| true,
+            zone: plan.zone_of(host),
             ..Config::default()
         };
         let speed = |host, factor: fn(&Slowdown) -> u32| {
@@ -174,7 +180,7 @@ impl<'a> World<'a> {
             let peer = PeerId::from_bytes(numbered_id(&mut rng, host));
             Host {
                 peer,
-                tracker: LocalTracker::new(&config, peer, rng.draw()),
+                tracker: LocalTracker::new(&config(host), peer, rng.draw()),
                 processor: Processor::new(speed(host, |it| it.processors)),
                 stop: None,
                 links: BTreeMap::new(),
@@ -198,6 +204,7 @@ impl<'a> World<'a> {
             rng,
             uplinks: ports.clone(),
             downlinks: ports,
+            trunks: plan.sites.iter().flat_map(Sites::trunks).collect(),
             streams: Vec::new(),
             reads: BTreeMap::new(),
             checks: BTreeSet::new(),
@@ -206,6 +213,7 @@ impl<'a> World<'a> {
                 works: vec![WorkReport::default(); plan.works.len()],
                 links: vec![0; plan.hosts],
                 received: vec![0; plan.hosts],
+                into_zones: vec![0; plan.sites.map_or(0, |it| it.count)],
                 ..RolloutReport::default()
             },
         }
@@ -218,7 +226,10 @@ impl<'a> World<'a> {
                 peer: self.hosts[other].peer,
                 addrs: vec![SocketAddr::from((address, 7400))],
                 generation: 1,
-                labels: Labels::default(),
+                labels: Labels {
+                    zone: self.plan.zone_of(other),
+                    ..Labels::default()
+                },
             });
             for host in 0..self.plan.hosts {
                 self.hosts[host].tracker.handle_member(now, &change);
@@ -258,6 +269,7 @@ impl<'a> World<'a> {
             Event::Switched(frame) => self.switch(frame),
             Event::Arrives(frame) => self.arrive(*frame),
             Event::LaneOpens(stream) => self.open_stream(stream),
+            Event::Acknowledged(ack) => self.acknowledge(ack),
             Event::Responds(read) => self.respond(read),
             Event::ReadsOn(read) => self.read_on(read),
             Event::CheckIsLate(check) => self.report_late_check(check),

@@ -1,8 +1,9 @@
-//! Carries frames through the sender's uplink and the receiver's downlink.
+//! Carries frames through the sender's uplink, the trunks between zones, and the receiver's downlink.
 
 use dfnode_tracker::Rng;
 
 use super::streams::Segment;
+use super::zones::Crossing;
 use super::{Check, Event, Input, Port, ReadKey, World};
 
 /// One-way latency.
@@ -29,8 +30,10 @@ pub(super) struct Frame {
     from: usize,
     to: usize,
     bytes: u64,
-    /// The time that it has spent in queues.
+    /// The time that it has spent in queues and between zones.
     waited: u64,
+    /// What it has yet to cross.
+    crossing: Crossing,
     payload: Payload,
 }
 
@@ -62,10 +65,14 @@ impl World<'_> {
             to,
             bytes: bytes + OVERHEAD_BYTES,
             waited: 0,
+            crossing: self.crossing(from, to),
             payload,
         });
         if !self.plan.has_queues && !matches!(frame.payload, Payload::Segment(_)) {
-            return self.later(LATENCY_MICROS, Event::Arrives(frame));
+            return self.later(
+                LATENCY_MICROS + frame.crossing.latency,
+                Event::Arrives(frame),
+            );
         }
         match frame.pass(self.now, &mut self.uplinks[from], &mut self.rng) {
             Some(at) => self.queue.put(at + LATENCY_MICROS, Event::Switched(frame)),
@@ -74,8 +81,23 @@ impl World<'_> {
     }
 
     pub(super) fn switch(&mut self, mut frame: Box<Frame>) {
-        match frame.pass(self.now, &mut self.downlinks[frame.to], &mut self.rng) {
-            Some(at) => self.queue.put(at, Event::Arrives(frame)),
+        let mut is_last = false;
+        let port = if let Some(zone) = frame.crossing.out_of.take() {
+            &mut self.trunks[zone].up
+        } else if frame.crossing.latency > 0 {
+            let latency = std::mem::take(&mut frame.crossing.latency);
+            frame.waited += latency;
+            return self.later(latency, Event::Switched(frame));
+        } else if let Some(zone) = frame.crossing.into.take() {
+            self.report.into_zones[zone] += frame.bytes;
+            &mut self.trunks[zone].down
+        } else {
+            is_last = true;
+            &mut self.downlinks[frame.to]
+        };
+        match frame.pass(self.now, port, &mut self.rng) {
+            Some(at) if is_last => self.queue.put(at, Event::Arrives(frame)),
+            Some(at) => self.queue.put(at, Event::Switched(frame)),
             None => self.note("dropped by a link", frame.bytes),
         }
     }
@@ -107,8 +129,15 @@ impl World<'_> {
 
     /// How long a packet takes with the present queues.
     fn delay(&self, from: usize, to: usize) -> u64 {
-        let queues = self.uplinks[from].delay(self.now) + self.downlinks[to].delay(self.now);
-        LATENCY_MICROS + queues * u64::from(self.plan.has_queues)
+        let crossing = self.crossing(from, to);
+        let trunks = [
+            crossing.out_of.map(|zone| &self.trunks[zone].up),
+            crossing.into.map(|zone| &self.trunks[zone].down),
+        ];
+        let ports = [&self.uplinks[from], &self.downlinks[to]].into_iter();
+        let ports = ports.chain(trunks.into_iter().flatten());
+        let queues: u64 = ports.map(|port| port.delay(self.now)).sum();
+        LATENCY_MICROS + crossing.latency + queues * u64::from(self.plan.has_queues)
     }
 
     pub(super) fn round_trip(&self, one: usize, other: usize) -> u64 {

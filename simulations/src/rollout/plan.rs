@@ -5,6 +5,10 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
+use dfnode_gossip::Zone;
+
+use super::{Sites, ratio};
+
 /// All hosts download the same files.
 #[derive(Debug, Clone)]
 pub struct Rollout {
@@ -14,6 +18,8 @@ pub struct Rollout {
     pub host_mbit: u64,
     /// The rate of the source's link.
     pub source_mbit: u64,
+    /// The zones, if there are several.
+    pub sites: Option<Sites>,
     /// The processors of each host.
     pub processors: u64,
     /// The source's time to first byte.
@@ -43,6 +49,7 @@ impl Rollout {
             hosts,
             host_mbit: 100,
             source_mbit: 100,
+            sites: None,
             processors: 1,
             first_byte: Duration::from_millis(20),
             is_linked: false,
@@ -63,9 +70,21 @@ impl Rollout {
         self.works.iter().map(Work::bytes).sum()
     }
 
-    /// The time that the slower of a host's and the source's link needs for all files. No host can end sooner.
+    /// The time that the slowest of a host's link, its trunk and the source's link needs for all files. No host can end
+    /// sooner.
     pub fn bound(&self) -> Duration {
-        Duration::from_micros(self.bytes() * 8 / self.host_mbit.min(self.source_mbit))
+        let trunk = self.sites.map_or(u64::MAX, |it| it.down_mbit);
+        Duration::from_micros(self.bytes() * 8 / self.host_mbit.min(self.source_mbit).min(trunk))
+    }
+
+    /// The bytes that entered the busiest zone in a run, divided by those of all files.
+    pub fn copies_into_zone(&self, run: &RolloutReport) -> f64 {
+        let most = run.into_zones.iter().copied().max();
+        ratio(most.unwrap_or(0), self.bytes())
+    }
+
+    pub(super) fn zone_of(&self, host: usize) -> Zone {
+        self.sites.map(|it| it.label(host)).unwrap_or_default()
     }
 }
 
@@ -78,6 +97,10 @@ impl fmt::Display for Rollout {
             " at {} Mbit/s, source {}",
             self.host_mbit, self.source_mbit
         )?;
+        if let Some(sites) = &self.sites {
+            let (count, down, up) = (sites.count, sites.down_mbit, sites.up_mbit);
+            write!(f, "; {count} zones, {down} down and {up} up")?;
+        }
         for work in &self.works {
             let kind = if work.is_by_digest { "layers" } else { "files" };
             let (count, kilobytes) = (work.lengths.len(), work.bytes() / 1000);
@@ -115,6 +138,8 @@ pub struct Work {
     pub(crate) all_read: bool,
     /// Whether the run lasts until every host has these files.
     pub(crate) is_awaited: bool,
+    /// The hosts that take turns, each with the time at which it begins. If there are none, all hosts download.
+    pub(crate) turns: Vec<(usize, Duration)>,
 }
 
 impl Work {
@@ -128,6 +153,7 @@ impl Work {
             is_background: false,
             all_read: true,
             is_awaited: true,
+            turns: Vec::new(),
         }
     }
 
@@ -141,6 +167,13 @@ impl Work {
             is_by_digest: true,
             ..Self::files(0, 0, at_once)
         }
+    }
+
+    /// The same files for only these hosts, each from its own time.
+    #[must_use]
+    pub fn by_turns(self, turns: &[(usize, Duration)]) -> Self {
+        let turns = turns.to_vec();
+        Self { turns, ..self }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -221,6 +254,8 @@ pub struct RolloutReport {
     pub links: Vec<usize>,
     /// The bytes that each host has received, with headers and handshakes, fewest first.
     pub received: Vec<u64>,
+    /// The bytes that have entered each zone, with headers and handshakes.
+    pub into_zones: Vec<u64>,
     /// Why the run ended early, if it did.
     pub abort: Option<Abort>,
     pub(crate) works: Vec<WorkReport>,
@@ -229,7 +264,12 @@ pub struct RolloutReport {
 impl RolloutReport {
     /// When each host had all files of the first work, earliest first.
     pub fn ends(&self) -> &[Duration] {
-        self.works.first().map_or(&[], |work| &work.ends)
+        self.ends_of(0)
+    }
+
+    /// The same for any work.
+    pub fn ends_of(&self, work: usize) -> &[Duration] {
+        self.works.get(work).map_or(&[], |work| &work.ends)
     }
 }
 

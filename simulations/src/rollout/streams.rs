@@ -1,6 +1,6 @@
 //! TCP connections, which carry blocks in sequence: lanes, and the source's responses.
 //!
-//! A window grows until its segments meet a full queue, and then halves. Acknowledgements take no time.
+//! A window grows until its segments meet a full queue, and then halves. Acknowledgements take time only between zones.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -9,12 +9,13 @@ use dfnode_tracker::BlockIndex;
 
 use super::network::Payload;
 use super::transfers::Upload;
-use super::{Input, ReadKey, World};
+use super::{Event, Input, ReadKey, World};
 
 const PACKET_BYTES: u64 = 1448;
 pub(super) const FIRST_WINDOW: u64 = 10 * PACKET_BYTES;
 const MIN_WINDOW: u64 = 2 * PACKET_BYTES;
-/// The largest window, for each Gbit/s of the hosts' links and at least once.
+/// The largest window, for each Gbit/s of the hosts' links and at least once. Between zones, what is on its way comes on
+/// top.
 const MAX_WINDOW: u64 = 128 * 1024;
 /// A window travels in about this many segments, because single packets would be too many events.
 const SEGMENTS: u64 = 4;
@@ -39,6 +40,14 @@ pub(super) struct Segment {
     pub(super) met_full_queue: bool,
 }
 
+/// The acknowledgement of a segment.
+#[derive(Clone, Copy)]
+pub(super) struct Ack {
+    stream: usize,
+    bytes: u64,
+    met_full_queue: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Stream {
     from: usize,
@@ -54,9 +63,8 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    fn acknowledge(&mut self, segment: &Segment, gigabits: u64) {
+    fn acknowledge(&mut self, segment: Ack, max_window: u64) {
         self.in_flight -= segment.bytes;
-        self.received += segment.bytes;
         self.has_met_full_queue |= segment.met_full_queue;
         let window = if segment.met_full_queue {
             self.window.saturating_sub(segment.bytes / 2)
@@ -65,7 +73,7 @@ impl Stream {
         } else {
             self.window + segment.bytes
         };
-        self.window = window.clamp(MIN_WINDOW, MAX_WINDOW * gigabits.max(1));
+        self.window = window.clamp(MIN_WINDOW, max_window);
     }
 
     fn next_segment(&mut self, stream: usize, has_queues: bool) -> Option<Segment> {
@@ -131,7 +139,7 @@ impl World<'_> {
 
     pub(super) fn receive_segment(&mut self, segment: Segment) {
         let stream = &mut self.streams[segment.stream];
-        stream.acknowledge(&segment, self.plan.host_mbit / 1000);
+        stream.received += segment.bytes;
         let Stream {
             from, to, received, ..
         } = *stream;
@@ -158,6 +166,22 @@ impl World<'_> {
             }
             Block::Source(read, block) => self.input(to, Input::SourceBlock(read, block)),
         }
-        self.fill_window(segment.stream);
+        let ack = Ack {
+            stream: segment.stream,
+            bytes: segment.bytes,
+            met_full_queue: segment.met_full_queue,
+        };
+        match self.crossing(to, from).latency {
+            0 => self.acknowledge(ack),
+            latency => self.later(latency, Event::Acknowledged(ack)),
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, ack: Ack) {
+        let (Stream { from, to, .. }, mbit) = (&self.streams[ack.stream], self.plan.host_mbit);
+        let on_its_way = 2 * self.crossing(*from, *to).latency * mbit / 8;
+        let max_window = MAX_WINDOW * (mbit / 1000).max(1) + on_its_way;
+        self.streams[ack.stream].acknowledge(ack, max_window);
+        self.fill_window(ack.stream);
     }
 }
