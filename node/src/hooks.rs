@@ -86,6 +86,16 @@ impl<'a> Hooks<'a> {
         self.0.ops.news.from_parent.get()
     }
 
+    /// The payload that has come from peers in other zones, as it was on the wire.
+    pub fn cross_zone_bytes(self) -> u64 {
+        self.0.ops.stats.cross_zone.get()
+    }
+
+    /// The shortest round trips to the peers that have had a lasting link within an hour.
+    pub fn round_trips(self) -> Vec<(PeerId, std::time::Duration)> {
+        self.0.ops.news.distances.all()
+    }
+
     /// What has lately gone wrong with upstreams.
     pub fn incidents(self) -> &'a Incidents {
         &self.0.ops.news.incidents

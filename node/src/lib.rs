@@ -7,6 +7,7 @@ pub mod config;
 pub mod control;
 mod counters;
 mod detours;
+mod distances;
 mod driver;
 mod exports;
 mod faults;

@@ -9,6 +9,7 @@ use tokio::sync::{Mutex, Notify, mpsc};
 
 use crate::counters::Counter;
 use crate::detours::Heartbeat;
+use crate::distances::Distances;
 use crate::holders::Holders;
 use crate::journal::Journal;
 use crate::log_bursts::Bursts;
@@ -32,6 +33,7 @@ pub(crate) struct News {
     pub(crate) uncached: Uncached,
     /// The bytes of the blocks that a parent cluster has supplied.
     pub(crate) from_parent: Counter,
+    pub(crate) distances: Distances,
     pub(crate) incidents: Arc<Incidents>,
     pub(crate) bursts: Bursts,
     pub(crate) heartbeat: Heartbeat,
@@ -51,6 +53,7 @@ impl News {
             journal: Journal::default(),
             uncached: Uncached::new(),
             from_parent: Counter::default(),
+            distances: Distances::default(),
             incidents,
             bursts: Bursts::default(),
             heartbeat: Heartbeat::default(),

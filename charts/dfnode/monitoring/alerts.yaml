@@ -118,7 +118,7 @@ groups:
           description: "`dfnode status --all` names the cause and the remedy."
 
       - alert: DfnodeMisconfigured
-        expr: max by (job, kind) (dfnode_problems{kind=~"unsafe-key|parent-unused|cpu-starved|setting-overridden|warning"}) > 0
+        expr: max by (job, kind) (dfnode_problems{kind=~"unsafe-key|parent-unused|cpu-starved|setting-overridden|far-apart|warning"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -76,7 +76,7 @@ impl Check {
             | Kind::FailedDownloads
             | Kind::StalledDownloads
             | Kind::SlowSource => "sources",
-            Kind::SettingOverridden => "config",
+            Kind::SettingOverridden | Kind::FarApart => "config",
             Kind::Bypass => "sharing",
         };
         let check = Self {

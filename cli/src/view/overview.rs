@@ -47,6 +47,13 @@ pub(super) fn summary(cluster: &Overview) -> String {
         "",
         format!("{delivered} delivered to clients, {parent}{read} downloaded from sources"),
     );
+    if total.across_zones > 0 {
+        let [today, week, all] =
+            [savings.today, savings.week, total].map(|it| size(it.across_zones));
+        let crossed =
+            format!("{today} crossed between zones today, {week} this week, {all} in all");
+        line(&mut text, "zones", crossed);
+    }
     if let missing @ 1.. = hosts.down + hosts.silent + hosts.too_old {
         let missing = counted(missing, "host");
         line(

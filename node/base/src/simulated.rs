@@ -27,6 +27,10 @@ pub trait Host: Any + Send + Sync {
     fn processor_wait(&self) -> Duration {
         Duration::ZERO
     }
+    /// How much longer the round trips to its peers seem.
+    fn distance(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Its name server and TCP connections, unless they are the machine's.
     fn network(&self) -> Option<Arc<dyn Network>> {
         None

@@ -51,6 +51,7 @@ crate::counters! {
     /// Totals since the node started.
     pub(crate) struct Stats {
         from_peers: "received_peer_bytes" => "Payload of blocks that peers sent and that were kept",
+        cross_zone: "received_cross_zone_bytes" => "Payload of blocks that peers in other zones sent, after compression",
         from_source: "received_source_bytes" => "Payload read from sources",
         from_cache: "served_cache_bytes" => "Payload served to local callers from the cache",
         to_peers: "sent_peer_bytes" => "Payload sent to peers",

@@ -112,6 +112,13 @@ impl Link {
         self.0.connection.rtt()
     }
 
+    /// The shortest round trip so far.
+    #[doc(hidden)]
+    pub fn least_rtt(&self) -> Duration {
+        let added = dfnode_base::simulated::host().map(|host| host.distance());
+        self.0.connection.stats().path.min_rtt + added.unwrap_or_default()
+    }
+
     /// Whether the connection has ended. If so, `LinkDown` has been or will be reported.
     pub fn is_closed(&self) -> bool {
         self.0.connection.close_reason().is_some()

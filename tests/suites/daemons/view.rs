@@ -215,3 +215,29 @@ fn a_url_is_private_until_its_content_comes() {
     );
     node.wait_for_line(&["why", "hush-missing"], &["404"]);
 }
+
+#[test]
+fn the_bytes_between_zones_are_shown() {
+    let cluster = Cluster::start(&["zone = 'a'", "zone = 'b'", "zone = 'b'"]);
+    let file = cluster.source.publish("weights", &noise(1, 300_000));
+    for node in &cluster.nodes {
+        node.get(&file);
+    }
+    let crossed = |node: &Node| {
+        let (_, metrics) = node.api("/metrics", &[]);
+        let mut lines = metrics.lines();
+        lines.find_map(|it| {
+            it.strip_prefix("dfnode_received_cross_zone_bytes_total ")?
+                .parse()
+                .ok()
+        })
+    };
+    assert_eq!(
+        cluster.each().each_ref().map(crossed),
+        [0, 300_000, 0].map(Some)
+    );
+    cluster.nodes[0].wait_for_line(
+        &["status", "--all"],
+        &["292.97 KiB crossed between zones today"],
+    );
+}

@@ -12,7 +12,7 @@ use dfnode_view::traffic::Ledger;
 use dfnode_view::{Names, Question, Summary};
 
 use super::runs::{Runs, Sight};
-use super::{View, inventory, members, packed, problems};
+use super::{View, inventory, members, packed, problems, sites};
 
 pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight) -> Summary {
     let mut summary = Summary {
@@ -23,6 +23,7 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
         Question::Overview { span, first_step } => {
             let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
             summary.findings = problems::findings(view, runs.findings()).await;
+            summary.distances = sites::own_report(view);
             runs.list(&mut summary, |_| true);
             let (ledger, now) = (view.history.update(&status), unix_millis());
             (summary.savings, summary.rates) = (ledger.savings(now), ledger.rates(now));

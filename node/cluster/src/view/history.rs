@@ -60,7 +60,8 @@ impl History {
             delivered,
         ];
         let (mut ledger, now) = (self.ledger.lock(), unix_millis());
-        ledger.record_parent(now, self.node.hooks().parent_bytes());
+        let hooks = self.node.hooks();
+        ledger.record_parts(now, hooks.parent_bytes(), hooks.cross_zone_bytes());
         self.is_unsaved
             .fetch_or(ledger.record(now, counters), Relaxed);
         ledger

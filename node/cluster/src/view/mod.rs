@@ -19,6 +19,7 @@ mod packed;
 pub(crate) mod problems;
 mod processor;
 mod runs;
+mod sites;
 mod state;
 
 pub(crate) use self::asking::Asker;

@@ -16,12 +16,13 @@ use dfnode_node::ops::Principal;
 use dfnode_node::store::disk_bytes;
 use dfnode_view::hosts::HostState;
 use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
+use dfnode_view::sites::Sites;
 use dfnode_view::tree::TIME_LIMIT;
 use dfnode_view::{Names, Summary, Text, size};
 use tokio::time::timeout;
 
 use super::runs::{Runs, Sight};
-use super::{View, members};
+use super::{View, members, sites};
 use crate::context::Config;
 use crate::jobs::findings::NOT_HERE;
 use crate::problems::{KUBELET_PERCENT, of_warning, platform};
@@ -203,6 +204,11 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
     ];
     common.retain(|finding| finding.hosts.count > 0);
     let mut all = summary.findings.clone();
+    if let Some(far_apart) = Sites::of(&summary.distances) {
+        // The copies between the sites fill the links that the source needs too.
+        all.retain(|it| it.kind != ProblemKind::SlowSource || !far_apart.cost_copies());
+        common.push(sites::finding(&roster, &far_apart));
+    }
     // A host that reports a pin knows the cause better.
     let of_jobs = view.jobs.common_findings().into_iter();
     let reports = || {
@@ -234,6 +240,7 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
         .filter(|(at, _)| at.elapsed() < SILENCE_MEMORY);
     let mut summary = Summary {
         silent: silent.map(|(_, hosts)| hosts).unwrap_or_default(),
+        distances: sites::own_report(view),
         ..Summary::default()
     };
     if let Ok(findings) = timeout(TIME_LIMIT, Box::pin(own)).await {

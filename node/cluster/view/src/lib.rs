@@ -14,6 +14,7 @@ mod explanation;
 pub mod hosts;
 pub mod problems;
 pub mod replies;
+pub mod sites;
 mod summary;
 mod text;
 pub mod traffic;

@@ -81,6 +81,8 @@ kinds! {
     NoRoom: "no-room", Warning;
     /// A setting of the cluster has no effect on some hosts.
     SettingOverridden: "setting-overridden", Warning;
+    /// Hosts of one zone are far from each other.
+    FarApart: "far-apart", Warning;
     /// A source has held up downloads within 15 minutes.
     SlowSource: "slow-source", Warning;
     /// Requests for content have gone past the cluster within an hour.

@@ -6,7 +6,7 @@
 //!
 //! | question | rows | exact |
 //! |---|---|---|
-//! | overview | 32 problems, 8 downloads, 16 hosts that are down | the sums; a row lacks the hosts whose own lists cut it |
+//! | overview | 32 problems, 8 downloads, 16 hosts that are down, 16 reports of distances | the sums; a row lacks the hosts whose own lists cut it |
 //! | loads | one for each host of a page, which the asker takes from its roster | yes |
 //! | content | the first names after a cursor | yes: a page ends where the shortest one does |
 //! | downloads | those that have run longest, then the latest | as the overview |
@@ -19,6 +19,7 @@ use crate::content::{self, Page, Query};
 use crate::downloads::{self, Download, MAX_RUNS, Spread, State};
 use crate::hosts::{Cache, Host, Load};
 use crate::problems::{self, Finding, MAX_PROBLEMS};
+use crate::sites::{Distances, MAX_REPORTS};
 use crate::text::{Names, Text, add, merge_rows};
 use crate::traffic::{Rates, Savings, Span, Traffic};
 use crate::waves;
@@ -93,6 +94,8 @@ pub struct Summary {
     pub down: Vec<Host>,
     /// What is wrong.
     pub findings: Vec<Finding>,
+    /// What the first hosts that have far peers in their zones report.
+    pub distances: Vec<Distances>,
     /// The caches.
     pub cache: Cache,
     /// The savings.
@@ -132,6 +135,8 @@ impl Summary {
             first_seen,
         );
         problems::merge(&mut self.findings, other.findings);
+        self.distances.extend(other.distances);
+        self.distances.sort_unstable();
         self.cache.merge(other.cache);
         self.savings.merge(other.savings);
         self.rates.merge(other.rates);
@@ -183,6 +188,7 @@ impl Summary {
             .sort_by_key(|host| std::cmp::Reverse(host.down_since_unix_ms));
         self.down.truncate(rows.min(MAX_DOWN));
         self.findings.truncate(rows);
+        self.distances.truncate(rows.min(MAX_REPORTS));
         self.loads.truncate(rows);
         self.content.cut(rows);
         self.spread.runs.truncate(rows);

@@ -82,6 +82,9 @@ pub struct Saving {
     /// The part of `from_source` that a parent cluster has supplied.
     #[serde(default)]
     pub from_parent: u64,
+    /// What peers sent from one zone to another.
+    #[serde(default)]
+    pub across_zones: u64,
     /// The sum over the hosts of the most by which `delivered` has exceeded `from_source`.
     pub saved: u64,
 }
@@ -91,6 +94,7 @@ impl Saving {
         add(&mut self.delivered, other.delivered);
         add(&mut self.from_source, other.from_source);
         add(&mut self.from_parent, other.from_parent);
+        add(&mut self.across_zones, other.across_zones);
         add(&mut self.saved, other.saved);
     }
 }
@@ -208,6 +212,9 @@ pub struct Ledger {
     /// The same history for the bytes from a parent cluster alone, because other releases read exactly five counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     parent: Option<Box<Self>>,
+    /// The same for the bytes from peers in other zones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zones: Option<Box<Self>>,
     /// The time and the process's counters of the last reading.
     #[serde(skip)]
     read: Option<(u64, Counts)>,
@@ -242,15 +249,19 @@ impl Ledger {
         true
     }
 
-    /// Takes a reading of the bytes that a parent cluster has supplied. Call it before [`Self::record`].
-    pub fn record_parent(&mut self, unix_ms: u64, bytes: u64) {
-        if bytes > 0 {
-            let parent = self.parent.get_or_insert_default();
+    /// Takes a reading of the bytes that a parent cluster and that other zones have supplied. Call it before [`Self::record`].
+    pub fn record_parts(&mut self, unix_ms: u64, from_parent: u64, across_zones: u64) {
+        let parts = [
+            (&mut self.parent, [0, from_parent, 0, 0, 0]),
+            (&mut self.zones, [across_zones, 0, 0, 0, 0]),
+        ];
+        for (part, counters) in parts.into_iter().filter(|(_, it)| *it != [0; 5]) {
+            let part = part.get_or_insert_default();
             // Its first bytes belong to the same step as in the main history.
-            parent.read = parent
+            part.read = part
                 .read
                 .or_else(|| self.read.map(|(then, _)| (then, [0; 5])));
-            parent.record(unix_ms, [0, bytes, 0, 0, 0]);
+            part.record(unix_ms, counters);
         }
     }
 
@@ -264,6 +275,7 @@ impl Ledger {
                 delivered,
                 from_source,
                 from_parent: from_parent.min(from_source),
+                across_zones: self.zones.as_deref().map_or(0, |it| counts(it)[0]),
                 saved: saved.min(self.saved_in_all()),
             }
         };

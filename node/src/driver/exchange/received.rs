@@ -141,6 +141,10 @@ impl Exchange {
             block,
             ..
         } = header;
+        if tracker.is_far(&from) {
+            let on_wire = (body.len() as u64).saturating_sub(saved);
+            self.context.stats.cross_zone.add(on_wire);
+        }
         // The base may be wrong at either end, so nobody is blamed. The block is asked for again, without a delta.
         if is_delta
             && tracker.digest(&task, block) != Some(digest)

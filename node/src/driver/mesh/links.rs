@@ -26,6 +26,9 @@ const MAX_WAITING_PEERS: usize = 256;
 /// A link that is unused for this long is closed. It is reopened on demand.
 const LINK_IDLE: Duration = Duration::from_mins(2);
 
+/// A younger link may have known only queues, so its shortest round trip says nothing of the distance.
+const DISTANCE_KNOWN_AFTER: Duration = Duration::from_secs(10);
+
 /// Minimum interval between checks of a link's route.
 const ROUTE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -411,6 +414,13 @@ impl Mesh {
                 tracker.handle_taken(now, &peer);
             }
         }
+    }
+
+    pub(super) fn note_distances(&self, now: Now) {
+        let all = self.links.up.iter();
+        let lasting = all.filter(|(_, up)| now - up.since >= DISTANCE_KNOWN_AFTER);
+        let round_trips = lasting.map(|(peer, up)| (*peer, up.link.least_rtt()));
+        self.context.news.distances.note(round_trips);
     }
 
     /// Closes links that have been unused for [`LINK_IDLE`].

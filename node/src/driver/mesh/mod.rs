@@ -295,6 +295,7 @@ impl Mesh {
 
     /// Does the periodic cleanup.
     pub(super) fn tidy(&mut self, now: Now) {
+        self.note_distances(now);
         self.close_idle_links(now);
         self.remember_members();
         self.check_shared_address(now);

@@ -50,12 +50,12 @@ declare namespace Api {
   type Other = { id: string; name: string; part: string | null; state: State };
   type Overview = { asked: Asked; cache: Cache; downloads: Array<Download>; health: Severity; hosts: HostCounts; private: number; problems: Array<Problem>; rates: Rates; running: number; savings: Savings; traffic: Traffic };
   type Problem = { download: string | null; hosts: Names; kind: ProblemKind; problem: string; remedy: string; severity: Severity; since_unix_ms: number | null; subject: string };
-  type ProblemKind = "host-down" | "cannot-join" | "disk-full" | "failed-pulls" | "pin-lost" | "wrong-clock" | "unsafe-key" | "unshared-pulls" | "parent-unused" | "cpu-starved" | "host-silent" | "upstream-down" | "pin-short" | "failed-downloads" | "stalled-downloads" | "no-room" | "setting-overridden" | "slow-source" | "bypass" | "too-old" | "warning";
+  type ProblemKind = "host-down" | "cannot-join" | "disk-full" | "failed-pulls" | "pin-lost" | "wrong-clock" | "unsafe-key" | "unshared-pulls" | "parent-unused" | "cpu-starved" | "host-silent" | "upstream-down" | "pin-short" | "failed-downloads" | "stalled-downloads" | "no-room" | "setting-overridden" | "far-apart" | "slow-source" | "bypass" | "too-old" | "warning";
   type Rates = { from_cache: number; from_parent: number; from_peers: number; from_source: number; to_peers: number };
   type Resigned = { discarded?: Array<string>; entries: Array<string> };
   type Run = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; ended_unix_ms: number | null; errors: Array<Trouble>; map: string; name: string; peers: number; rate_limit: number | null; rates: Origins; state: State; waited_seconds: Record<string, number>; waiting_for: Wait | null; wanted_bytes: number };
   type RunCounts = { done: number; failed: number; running: number };
-  type Saving = { delivered: number; from_parent: number; from_source: number; saved: number };
+  type Saving = { across_zones: number; delivered: number; from_parent: number; from_source: number; saved: number };
   type Savings = { since_unix_ms: number | null; today: Saving; total: Saving; week: Saving };
   type SettingChange = { effect: SettingEffect | null; notes: Array<string>; too_old: Array<string>; warning: string | null; what: string };
   type SettingEffect = { applied: number; exceptions: Array<SettingException>; hosts: number };

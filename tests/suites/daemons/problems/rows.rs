@@ -41,6 +41,7 @@ pub(super) fn of(kind: ProblemKind) -> &'static [fn(Views)] {
         ProblemKind::StalledDownloads => &[halted_response],
         ProblemKind::NoRoom => &[small_cache],
         ProblemKind::SettingOverridden => &[own_setting],
+        ProblemKind::FarApart => &[distant_hosts],
         ProblemKind::SlowSource => &[slow_source],
         ProblemKind::Bypass => &[bypassing_client],
         ProblemKind::TooOld => &[member_without_card],
@@ -239,6 +240,18 @@ fn late_timers(views: Views) {
         assert_eq!(node.log().matches(words).count(), 1);
         node.set_processor_wait(0);
         node.set_clock(MEMORY);
+    });
+}
+
+fn distant_hosts(views: Views) {
+    let cluster = Cluster::prepare(&[""; 2]);
+    let [node, other] = cluster.each();
+    node.set_distance(40);
+    cluster.start_first(2);
+    let file = cluster.source.publish("file", &noise(1, 300_000));
+    assert!(node.get(&file) == other.get(&file));
+    views.see(node, Warning, "the groups are (host-0), (host-1)", || {
+        restart(other, "zone = 'branch'");
     });
 }
 

@@ -63,6 +63,10 @@ impl ProblemKind {
                 "change that host's own settings and restart its node, or run `dfnode config unset --cluster` for that key",
                 "change that key in the chart's values and run `helm upgrade`, or run `dfnode config unset --cluster` for it",
             ),
+            Self::FarApart => platform.choose(
+                "give each site a zone of its own: run `sudo dfnode config set zone=SITE` on its hosts, and restart their daemons",
+                "give each site a zone of its own: run `kubectl label node NODE topology.kubernetes.io/zone=SITE` for its nodes, or use the label that the chart's `zoneLabel` names",
+            ),
             Self::TooOld => platform.choose(
                 "upgrade dfnode there and run it as a service; files are shared meanwhile",
                 "let the rollout finish, or upgrade dfnode there; files are shared meanwhile",
@@ -170,6 +174,7 @@ fn from_figures(finding: &Finding, hosts: &str) -> Option<(String, String)> {
         | Kind::StalledDownloads
         | Kind::NoRoom
         | Kind::SettingOverridden
+        | Kind::FarApart
         | Kind::Warning => return None,
     };
     Some((problem, usual.to_owned()))

@@ -93,12 +93,13 @@ function unlessForgotten(error) {
  * @param {string} period
  * @param {Api.Saving} saving
  */
-function saving(title, period, { delivered, from_source, from_parent, saved }) {
+function saving(title, period, { delivered, from_source, from_parent, across_zones, saved }) {
   const [amount, unit] = sizeParts(saved);
   const direct = from_source - from_parent;
   const spared = Math.max(0, delivered - direct);
   const parent = from_parent > 0 ? `${size(from_parent)} from the parent cluster, ` : "";
   const label = `${size(delivered)} delivered to clients, ${parent}${size(direct)} downloaded from sources`;
+  const crossed = across_zones > 0 ? `; ${size(across_zones)} between zones` : "";
   const bar = originBar({ from_source, from_parent, from_peers: saved, from_cache: 0 }, label);
   return h(
     "div",
@@ -109,7 +110,7 @@ function saving(title, period, { delivered, from_source, from_parent, saved }) {
       "div",
       null,
       bar,
-      h("small", null, delivered > 0 ? `${percent(spared, delivered)} less from sources` : "No downloads"),
+      h("small", null, delivered > 0 ? `${percent(spared, delivered)} less from sources` : "No downloads", crossed),
     ),
   );
 }
