@@ -51,7 +51,13 @@ impl Session {
         blocks
     }
 
-    /// From the first such block to the last wanted one of the consecutive pieces that have some.
+    /// How many wanted blocks this zone has, and this node lacks.
+    pub(crate) fn lacking_from_own_zone(&self, now: Now) -> usize {
+        let near = self.held(now, false, false);
+        near.iter_matching([], [&self.have, &self.outside]).count()
+    }
+
+    /// From the first block that only other zones have, to the last wanted one of the consecutive pieces that have some.
     pub(crate) fn run_of_other_zones(&self, now: Now, layout: &Layout) -> Range<u32> {
         let elsewhere = self.only_in_other_zones(now);
         let mut blocks = elsewhere.iter();

@@ -34,6 +34,8 @@ const LEAST_REST: Duration = Duration::from_secs(1);
 const LEAST_REST_ON_AVERAGE: Duration = Duration::from_secs(2);
 /// While the source is still being read, only a backlog of this long shows that it is not the bottleneck.
 const LONG_BACKLOG: Duration = Duration::from_secs(3);
+/// A host that lacks so many blocks of its own zone is held up by its own link.
+const TRAILING_BLOCKS: usize = 16;
 /// A trial has at least so many bytes, to get through TCP's slow start. A loser with less to go is not stopped, which would
 /// waste what is on its way.
 const SHORT_READ_BYTES: u64 = 1 << 20;
@@ -165,6 +167,7 @@ impl Task {
             || backlog > bytes_in(LONG_BACKLOG, inflow.of_host);
         let average = rate_of(pace.total_bytes, now - pace.began);
         is_long
+            && self.session.lacking_from_own_zone(now) < TRAILING_BLOCKS
             && backlog > bytes_in(LEAST_REST_ON_AVERAGE, average)
             && self.could_beat(inflow.of_host)
     }
