@@ -26,7 +26,11 @@ pub(super) fn own_report(view: &View) -> Vec<Distances> {
 }
 
 pub(super) fn finding(roster: &Roster, sites: &Sites) -> Finding {
-    let Sites { groups, least_ms } = sites;
+    let Sites {
+        groups,
+        is_rough,
+        least_ms,
+    } = sites;
     let listed = |group: &BTreeSet<u32>| {
         let hosts = roster
             .live()
@@ -42,8 +46,13 @@ pub(super) fn finding(roster: &Roster, sites: &Sites) -> Finding {
         named.truncate(NAMED_GROUPS);
         named.push(counted(more as u64, "further group"));
     }
+    let doubt = if *is_rough {
+        "; one may be several sites, which `dfnode status --all` tells apart"
+    } else {
+        ""
+    };
     let sentence = format!(
-        "hosts of one zone are at least {least_ms} ms apart, so a file may cross that distance several times; the groups are ({})",
+        "hosts of one zone are at least {least_ms} ms apart, so a file may cross that distance several times; the groups are ({}){doubt}",
         named.join("), (")
     );
     Finding::saying(ProblemKind::FarApart, sentence, platform())

@@ -58,6 +58,8 @@ impl Distances {
 pub struct Sites {
     /// At least two. In a large zone, they are only some of its hosts.
     pub groups: Vec<BTreeSet<u32>>,
+    /// Whether the last group has sent no report, and so may be several.
+    pub is_rough: bool,
     /// The shortest round trip between them.
     pub least_ms: u64,
 }
@@ -89,6 +91,7 @@ impl Sites {
                 groups.push(group);
             }
         }
+        let is_rough = groups.len() == 1;
         if let [only] = &groups[..] {
             let others = first.far.iter().copied().filter(|it| !only.contains(it));
             groups.push(others.collect());
@@ -98,10 +101,11 @@ impl Sites {
             .iter()
             .filter(|it| it.near.first().is_some_and(is_named));
         let least_ms = named.map(|it| it.least_ms).min()?;
-        groups
-            .iter()
-            .all(|it| !it.is_empty())
-            .then_some(Self { groups, least_ms })
+        groups.iter().all(|it| !it.is_empty()).then_some(Self {
+            groups,
+            is_rough,
+            least_ms,
+        })
     }
 
     /// Whether copies between the groups may fill their links. A single distant host takes only one.
@@ -143,9 +147,19 @@ mod tests {
     }
 
     #[test]
+    fn one_side_cannot_tell_the_others_apart() {
+        let [one, other] = [1, 2].map(|it| PeerId::from_bytes([it; 32]));
+        let report = |host, peer| Distances::of(&host, &[(peer, FAR)]).expect("a far peer");
+        let reports = [report(one, other), report(other, one)];
+        let is_rough = |count| Sites::of(&reports[..count]).map(|it| it.is_rough);
+        assert_eq!([1, 2].map(is_rough), [Some(true), Some(false)]);
+    }
+
+    #[test]
     fn a_single_distant_host_costs_no_copies() {
         let sites = |groups: [&[u32]; 2]| Sites {
             groups: groups.map(|it| it.iter().copied().collect()).into(),
+            is_rough: false,
             least_ms: 40,
         };
         assert!(!sites([&[1, 2, 3], &[4]]).cost_copies());
