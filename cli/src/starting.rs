@@ -85,19 +85,28 @@ impl Process {
         let program = words.next().and_then(|path| path.rsplit('/').next());
         let program = program.unwrap_or_default();
         if program.starts_with("dfnode") && words.next() == Some("run") {
-            // The kernel lists a socket under the name that it had before it was renamed.
-            let socket = format!("/{SOCKET_NAME}.{}\n", self.pid);
             let is_sought = match self.named_folder() {
                 Some(folder) => search.includes(&folder),
                 None => search.includes_a_default() && self.variable("HOME") == me.variable("HOME"),
             };
-            return is_sought && !self.file("net/unix").contains(&socket);
+            return is_sought && !self.has_socket();
         }
         let is_launching = self.is_running && (self.is_copy || LAUNCHERS.contains(&program));
         // A shell may become its last command, and is then the parent.
         is_launching
             && [me.parent, u64::from(me.pid)].contains(&self.parent)
             && age < LAUNCH_TIMEOUT
+    }
+
+    /// Whether its socket is in place. The kernel lists that under its first name, before and after the rename.
+    fn has_socket(&self) -> bool {
+        let (sockets, name) = (
+            self.file("net/unix"),
+            format!("/{SOCKET_NAME}.{}", self.pid),
+        );
+        let line = sockets.lines().find(|line| line.ends_with(&name));
+        let draft = line.and_then(|line| line.get(line.find('/')?..));
+        draft.is_some_and(|draft| fs::symlink_metadata(draft).is_err())
     }
 
     /// Its user and its namespaces.
@@ -146,6 +155,7 @@ fn value_of(words: &str, name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
+    use std::os::unix::net::UnixListener;
     use std::os::unix::process::CommandExt as _;
     use std::process::{Command, Stdio};
 
@@ -165,7 +175,13 @@ mod tests {
         let named = |name: &str| Search::Named(DataDir::new(folder.path().join(name)));
         let awaited = [named("its"), named("other"), Search::Usual(None)]
             .map(|search| daemon.is_starting(&me, &search, Duration::ZERO));
+        let draft = folder.path().join(format!("{SOCKET_NAME}.{}", child.id()));
+        let _socket = UnixListener::bind(&draft).unwrap();
+        let is_draft_awaited = daemon.is_starting(&me, &named("its"), Duration::ZERO);
+        fs::rename(draft, folder.path().join(SOCKET_NAME)).unwrap();
+        let has_socket = daemon.has_socket();
         child.wait().unwrap();
         assert_eq!(awaited, [true, false, false]);
+        assert!(is_draft_awaited && has_socket);
     }
 }
