@@ -114,11 +114,8 @@ impl Zones {
     }
 
     fn enter(&mut self, peer: PeerId, zone: Zone) {
-        if self.of.get(&peer) != Some(&zone) {
-            self.leave(&peer);
-            self.of.insert(peer, zone);
-            self.by_name.entry(zone).or_default().all.push(peer);
-        }
+        self.of.insert(peer, zone);
+        self.by_name.entry(zone).or_default().all.push(peer);
     }
 
     /// Removes `peer`. Returns its zone and whether it was a gateway.
@@ -140,7 +137,10 @@ impl Table {
     /// Updates the zone and gateway status of `peer` after it registered.
     pub(super) fn enter_zone(&mut self, cx: &mut Context<'_>, peer: PeerId) {
         let zone = cx.view.zone_of(&peer);
-        self.zones.enter(peer, zone);
+        if self.zones.of.get(&peer) != Some(&zone) {
+            self.leave_zone(cx, &peer);
+            self.zones.enter(peer, zone);
+        }
         let suitability = self.suitability(cx, &peer);
         let gateways = self.zones.gateways_of(&zone);
         let changed = if gateways.contains(&peer) {

@@ -247,6 +247,7 @@ impl LocalTracker {
                     self.note_join(now, member.peer);
                     self.responses.forget(&member.peer);
                 }
+                self.for_active(now, |task, cx| task.session.update_zone(cx, &member.peer));
                 if new {
                     let mut cx = context!(self, now);
                     self.coordinators.handle_new(&mut cx, &member.peer);

@@ -130,6 +130,13 @@ impl Session {
         }
     }
 
+    /// Takes a neighbour's zone from the view. After a partition, its messages may arrive before gossip names its zone again.
+    pub(crate) fn update_zone(&mut self, cx: &Context<'_>, peer: &PeerId) {
+        if let Some(neighbour) = self.peers.get_mut(peer) {
+            (neighbour.zone, neighbour.far) = (cx.view.zone_of(peer), cx.view.is_far(peer));
+        }
+    }
+
     /// Adds a gateway or cross-zone peer, evicting an ordinary neighbour if necessary.
     fn add_gateway_peer(&mut self, cx: &mut Context<'_>, named: &PeerRef) {
         if named.peer != cx.view.me()

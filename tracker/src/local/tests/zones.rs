@@ -175,6 +175,28 @@ fn a_zones_only_host_fetches_across_zones() {
 }
 
 #[test]
+fn a_neighbour_gets_its_zone_when_it_returns_to_the_view() {
+    let (mut zones, far) = (["a"; 4], Cluster::new(4).by_rank()[3]);
+    zones[far] = "b";
+    let mut cluster = Cluster::in_zones(&zones);
+    cluster.down(far);
+    for node in 0..zones.len() {
+        cluster.want(node);
+    }
+    cluster.pass(MOMENT * 6);
+    cluster.head(cluster.reads()[0].1);
+    cluster.pass(MOMENT * 6);
+    let is_taken_for_near = |cluster: &Cluster| {
+        let tasks = cluster.nodes.iter().filter_map(|it| it.tasks.get(&task()));
+        let mut mates = tasks.flat_map(|it| it.session.zone_mates());
+        mates.any(|mate| mate == cluster.peer(far))
+    };
+    assert!(is_taken_for_near(&cluster));
+    cluster.up(far);
+    assert!(!is_taken_for_near(&cluster));
+}
+
+#[test]
 fn a_zone_completes_after_its_gateways_die() {
     // In the zone without the reader, all nodes but one crash before any block arrives.
     let probe = Cluster::in_zones(&ZONES);
