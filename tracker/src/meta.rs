@@ -198,17 +198,18 @@ impl Meta {
     /// Whether this may be a pack, or a file from one. Hosts sign those even if the bytes came from other members.
     #[doc(hidden)]
     pub fn may_be_repacked(&self) -> bool {
+        self.validators.etag.is_some() && self.layout.is_small() || self.may_be_pack()
+    }
+
+    /// Whether the length and the validators are like those of a pack.
+    pub(crate) fn may_be_pack(&self) -> bool {
         let Validators {
             etag,
             last_modified,
         } = &self.validators;
-        let is_like_pack = |tag: &String| {
-            tag.len() == PACK_TAG_BYTES
-                && last_modified.is_none()
-                && matches!(self.layout.length(), Some(..=MAX_PACK_BYTES))
-        };
-        etag.as_ref()
-            .is_some_and(|tag| self.layout.is_small() || is_like_pack(tag))
+        etag.as_ref().is_some_and(|tag| tag.len() == PACK_TAG_BYTES)
+            && last_modified.is_none()
+            && matches!(self.layout.length(), Some(..=MAX_PACK_BYTES))
     }
 
     /// Whether both describe the same bytes. A version that a digest names keeps its id if the source changes the length.

@@ -44,7 +44,11 @@ impl Session {
 
     /// The wanted blocks that other zones have, and this one lacks.
     pub(crate) fn only_in_other_zones(&self, now: Now) -> BlockSet {
-        let mut blocks = self.held(now, true, false);
+        self.lacking_in_zone(now, self.held(now, true, false))
+    }
+
+    /// Those of `blocks` that are wanted, and that this zone lacks.
+    fn lacking_in_zone(&self, now: Now, mut blocks: BlockSet) -> BlockSet {
         for needless in [&self.have, &self.outside, &self.held(now, false, false)] {
             blocks.subtract(needless);
         }
@@ -73,10 +77,21 @@ impl Session {
         }
         let mut wanted = BlockSet::new();
         wanted.insert_run(first.0..layout.blocks_of(piece).end);
-        for needless in [&self.have, &self.outside, &self.held(now, false, false)] {
-            wanted.subtract(needless);
+        let last = self.lacking_in_zone(now, wanted).iter().last();
+        first.0..last.unwrap_or(first).0 + 1
+    }
+
+    /// Ends `run` where this zone has so many blocks in a row that another request costs less than reading them again.
+    pub(crate) fn cut_at_gap(&self, now: Now, run: Range<u32>) -> Range<u32> {
+        let (mut wanted, mut end) = (BlockSet::new(), run.start);
+        wanted.insert_run(run.clone());
+        for block in self.lacking_in_zone(now, wanted).iter() {
+            if block.0 - end > self.run_across() {
+                break;
+            }
+            end = block.0 + 1;
         }
-        first.0..wanted.iter().last().unwrap_or(first).0 + 1
+        run.start..end
     }
 
     /// Notes that a host of this zone reads the source for it.

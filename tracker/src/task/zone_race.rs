@@ -8,7 +8,8 @@
 //! 2. The trial wins as soon as it doubles what the host receives, which a full link does not allow. It loses when its rate
 //!    stops growing.
 //! 3. After a win, the host reads what other zones would have sent, and the other gateways leave that to it. They go on
-//!    if it fails, is silent for a second, or brings hardly more than the zones did.
+//!    if it fails, is silent for a second, or brings hardly more than the zones did. A pack is silent until it is whole, so
+//!    it gets as long as the zones would need.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -79,6 +80,7 @@ impl Task {
             if self.could_beat(rate) {
                 self.leave_crossing_to_source(cx);
                 let run = self.session.run_of_other_zones(cx.now, &meta.layout);
+                let run = self.session.cut_at_gap(cx.now, run);
                 self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, Stage::Won));
             }
         } else if let Some(inflow) = self.measure_inflow(cx, &meta) {
@@ -256,10 +258,13 @@ impl Task {
         };
         let rest = race.length.saturating_sub(race.done_bytes);
         let Some((responded, _)) = responded else {
-            // A pack responds only when it is whole.
+            // A pack responds only when it is whole, so its silence is no reason for the gateways to go on.
+            let is_pack = self.session.meta.as_ref().is_some_and(Meta::may_be_pack);
             let zones_need = Duration::from_millis(rest.saturating_mul(1000) / race.rate.max(1));
             if cx.now - asked >= cx.stretch().timeout(PATIENCE) + zones_need {
                 self.lose_zone_race(cx, true);
+            } else if is_pack && race.stage == Stage::Won {
+                self.leave_crossing_to_source(cx);
             }
             return;
         };

@@ -1,13 +1,14 @@
 //! Peer lists and block transfers across zones.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use dfnode_gossip::Zone;
 
 use super::cluster::{Cluster, bytes, task};
 use crate::detours::Detour;
-use crate::message::{Have, Message, Outcome};
+use crate::message::{Extent, Have, Message, Outcome};
 use crate::output::Output;
 use crate::races::{RaceMessage, RaceStep};
 use crate::routes::RouteVerdict;
@@ -61,7 +62,15 @@ fn crowd(
     dies: &[usize],
     time: Duration,
 ) -> (Cluster, BTreeMap<(String, u32), u32>) {
-    let mut cluster = Cluster::in_zones(zones);
+    crowd_in(Cluster::in_zones(zones), zones, dies, time)
+}
+
+fn crowd_in(
+    mut cluster: Cluster,
+    zones: &[&str],
+    dies: &[usize],
+    time: Duration,
+) -> (Cluster, BTreeMap<(String, u32), u32>) {
     for node in 0..zones.len() {
         cluster.want(node);
     }
@@ -282,4 +291,65 @@ fn a_stall_is_no_reason_to_read_a_source_that_has_lost() {
         patience,
     };
     assert!(tracker.allow_detour(later, Some(task()), silence));
+}
+
+/// Has one zone read a file with this `etag`, and tells the other that the source has won. A host of that other zone has the
+/// `held` blocks. Returns the host that then reads for it, and the blocks of that read.
+fn zone_reader(etag: &str, held: Range<u32>) -> (Cluster, usize, Range<u32>) {
+    let mut cluster = Cluster::in_zones(&ZONES);
+    cluster.etag = Some(etag.to_owned());
+    let (mut cluster, _) = crowd_in(cluster, &ZONES, &[], Duration::ZERO);
+    let reader = cluster.reads()[0].1;
+    let (task, version, now) = (task(), cluster.version(reader), cluster.now);
+    let step = RaceStep::Verdict(RouteVerdict {
+        zone: Zone::try_new(ZONES[reader]).expect("a short name"),
+        rate: 1_000_000,
+        bytes: 1 << 20,
+        source_won: true,
+    });
+    let verdict = RaceMessage {
+        task,
+        version,
+        step,
+    };
+    let have = Message::Have(Have {
+        task,
+        version,
+        runs: vec![held],
+        length: None,
+        wants: true,
+    });
+    for node in (0..8).filter(|node| ZONES[*node] != ZONES[reader]) {
+        let mate = cluster.peer(node ^ 1);
+        let tracker = &mut cluster.nodes[node];
+        let handled = tracker.handle_message(now, mate, have.clone());
+        handled.expect("blocks of the file");
+        tracker.handle_race_message(now, mate, &verdict);
+    }
+    cluster.pass(MOMENT * 3);
+    let (_, node, lease) = cluster.reads().pop().expect("a read");
+    assert_ne!(ZONES[node], ZONES[reader]);
+    let Extent::Blocks { run, .. } = lease.extent else {
+        panic!("the version is known");
+    };
+    (cluster, node, run)
+}
+
+#[test]
+fn a_read_for_the_zone_spans_only_short_runs_that_it_has() {
+    let runs = [20..28, 20..29].map(|held| zone_reader("\"1\"", held).2);
+    assert_eq!(runs, [0..92, 0..20]);
+}
+
+#[test]
+fn gateways_wait_for_a_silent_read_only_if_it_is_of_a_pack() {
+    let of_pack = format!("\"{}\"", blake3::hash(b"files"));
+    for (etag, waits) in [(of_pack.as_str(), true), ("\"1\"", false)] {
+        let (mut cluster, ..) = zone_reader(etag, 0..1);
+        let mut seen = 0;
+        carry(&mut cluster, &ZONES, &mut seen);
+        cluster.pass(MOMENT * 15);
+        let crossed = carry(&mut cluster, &ZONES, &mut seen);
+        assert_eq!(crossed.is_empty(), waits, "{etag}");
+    }
 }
