@@ -8,8 +8,9 @@
 //! 2. The trial wins as soon as it doubles what the host receives, which a full link does not allow. It loses when its rate
 //!    stops growing.
 //! 3. After a win, the host reads what other zones would have sent, and the other gateways leave that to it. They go on
-//!    if it fails, is silent for a second, or brings hardly more than the zones did. A pack is silent until it is whole, so
-//!    it gets as long as the zones would need.
+//!    if it fails, is silent for a second, or brings hardly more than the zones did.
+//!
+//! A pack is silent until it is whole. The gateways wait for it, also in a trial, or they would fetch the same blocks.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -263,7 +264,7 @@ impl Task {
             let zones_need = Duration::from_millis(rest.saturating_mul(1000) / race.rate.max(1));
             if cx.now - asked >= cx.stretch().timeout(PATIENCE) + zones_need {
                 self.lose_zone_race(cx, true);
-            } else if is_pack && race.stage == Stage::Won {
+            } else if is_pack {
                 self.leave_crossing_to_source(cx);
             }
             return;
