@@ -71,6 +71,7 @@ pub(crate) use self::marks::OnlyLooking;
 pub use self::presence::look_for;
 pub use self::search::Presence;
 use self::shelf::Shelf;
+use crate::registry::pending::PendingNotes;
 use crate::upstream::{KeyedLocks, Recent};
 
 /// The catalogue's place in the data folder.
@@ -100,6 +101,8 @@ pub struct Catalogue {
     /// The proxy's listeners, `get` and jobs take turns to number the versions of a name.
     numbering: KeyedLocks<[u8; 32]>,
     sightings: Recent<[u8; 32], Sighting>,
+    /// The notes of images that the proxy and jobs have yet to write.
+    pub(crate) pending: PendingNotes,
 }
 
 impl Catalogue {
@@ -113,6 +116,7 @@ impl Catalogue {
                 public: Recent::new(RENEWAL),
                 numbering: KeyedLocks::default(),
                 sightings: Recent::new(RENEWAL),
+                pending: PendingNotes::default(),
             })
         });
         observer.downcast().expect("a node has no other observer")

@@ -5,6 +5,7 @@
 //! image was deleted, the cluster forgets only the tag and the manifest that a pull asks for.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
@@ -17,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ContentPath;
+use super::pending::Ticket;
 use crate::image::DOCKER_HUB;
 use crate::image::manifest::Manifest;
 use crate::upstream::Recent;
@@ -167,6 +169,8 @@ pub(crate) struct Sighting {
     pub(crate) at: Instant,
     /// How often the node's own question about it has been repeated.
     pub(crate) retries: usize,
+    /// Lets a look-up wait for the note of content that was given.
+    pub(crate) ticket: Option<Arc<Ticket>>,
 }
 
 impl Sighting {
@@ -375,6 +379,7 @@ mod tests {
                     had_login: false,
                     is_for_all: false,
                     retries: 0,
+                    ticket: None,
                     given: None,
                     is_denied: false,
                     at: Instant::now(),

@@ -15,6 +15,7 @@ pub mod manifest;
 pub mod outage;
 mod path;
 pub mod patience;
+pub(crate) mod pending;
 pub mod publicity;
 pub mod question;
 pub(crate) mod tag;

@@ -26,6 +26,7 @@ use super::publicity::is_checkable;
 use super::question::{Answered, DIGEST, is_replaced};
 use super::tag::Tag;
 use super::{ContentPath, Registries, anonymous, tasks_at, witness};
+use crate::catalogue::Catalogue;
 use crate::catalogue::notes::topic::{Closure, Topic, answer_in};
 use crate::image::ImageName;
 use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
@@ -322,14 +323,17 @@ async fn noted(
         node.settings().outage_pulls(),
         Topic::of(node, origin.url("/")?)?,
     );
+    let pending = &Catalogue::of(node).pending;
     let Some(path) = ContentPath::of(request.uri().path()) else {
         // A pull asks for `/v2/` without a login. With one, the client tests that login, which only the registry can do.
         if request.headers().contains_key(AUTHORIZATION) {
             return None;
         }
+        pending.flush(origin, REGISTRY_NOTE).await;
         return allowed(&topic.find(REGISTRY_NOTE, reach).await, mode, false);
     };
     let place = Place::of(request, path)?;
+    pending.flush(origin, &place.name).await;
     let found = topic.find(&place.name, reach).await;
     let content = allowed(&found, mode, path.is_tag())?;
     let youngest = answer_in(&found)?;

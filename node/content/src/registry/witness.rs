@@ -96,7 +96,10 @@ fn queue(
     let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
     let agent = HeaderValue::from_static(agent);
     request.headers_mut().insert(USER_AGENT, agent);
+    let pending = &Catalogue::of(&registries.client.node).pending;
+    let ticket = given.as_ref().map(|_| pending.add(origin, &place.name));
     let sighting = Sighting {
+        ticket: ticket.map(Arc::new),
         place,
         request,
         had_login,
@@ -115,6 +118,7 @@ fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: Sighting) 
         info!(registry = %origin.authority, path = sighting.request.uri().path(), "the registry has not said whether this is public, which matters during an outage");
         return;
     };
+    sighting.ticket = None;
     let (own, origin) = (Arc::clone(registries), origin.clone());
     registries.client.spawn(Box::pin(async move {
         sleep(pause).await;
@@ -173,11 +177,16 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
 async fn note_all(registries: Arc<Registries>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
     let (registries, origin) = (&registries, &origin);
+    let pending = &Catalogue::of(&registries.client.node).pending;
     let next_batch = |searched: Duration| async move {
         let for_distance = (searched * PAUSE_PER_SEARCH).min(MAX_DISTANCE_PAUSE);
         // A refusal ends the pause, because the content counts as public until it is noted.
-        let refusal = registries.images.wait_for_refusal(origin, |_| true);
-        let _ = timeout(pause(peers, ambient::seed()).max(for_distance), refusal).await;
+        select! {
+            biased;
+            () = registries.images.wait_for_refusal(origin, |_| true) => {}
+            () = pending.wanted(origin) => {}
+            () = sleep(pause(peers, ambient::seed()).max(for_distance)) => {}
+        }
         registries.images.take(origin)
     };
     let mut searched = Duration::ZERO;
@@ -200,7 +209,7 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
         }
         let stretch = registries.client.node.hooks().stretch();
         if stretch > 1 {
-            sleep(BATCH_PAUSE * (stretch - 1)).await;
+            let _ = timeout(BATCH_PAUSE * (stretch - 1), pending.wanted(origin)).await;
         }
     }
 }

@@ -403,3 +403,17 @@ fn a_whole_later_listing_outranks_a_pin() {
         fs::read(node.path("later/changed")).unwrap() == b"shorter"
     });
 }
+
+#[test]
+fn an_outage_right_after_a_pull_finds_its_notes() {
+    let cluster = Cluster::start(&[""; 4]);
+    let ([node, ..], registry) = (cluster.each::<4>(), &cluster.source.registry);
+    for round in 0..10 {
+        let layer = noise(round, 100);
+        let image = registry.push(&format!("team/app{round}:1"), &[&layer]);
+        node.pull(&image.by_tag, &[]).unwrap();
+        registry.fail_with(429);
+        assert_eq!(node.pull(&image.by_tag, &[]).unwrap(), [layer], "{round}");
+        registry.switch_on();
+    }
+}
