@@ -9,6 +9,8 @@
 //!   have registered.
 //! - Several readers each get a quarter of an equal share of the unread part, at least one piece, lowest offset first.
 //!   During the first piece, for at most a second, each gets one piece.
+//! - In a small crowd, the probe's reader gets all of a short file from a distant source. Its connection has left TCP's slow
+//!   start, in which others would spend most of their time.
 //! - For each second that the source took to answer the probe, a lease may have eight pieces, up to an equal share.
 //! - Large content that is named by digest is read in order like any file, so that hashing and unpacking keep up, but in
 //!   leases that are worth several connections. If it needs a login, the probe must first show that the read will be
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::lease_assignment::PROBE_HEAD_START;
+use super::lease_assignment::{FEW_READERS, PROBE_HEAD_START};
 use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::Table;
@@ -40,6 +42,8 @@ const TOKEN_TIME: Duration = Duration::from_secs(20);
 /// For each second that the source needs to respond, a lease may have this many pieces, up to an equal share. Short
 /// leases would pay that time again and again.
 const PIECES_PER_RESPONSE_SECOND: u64 = 8;
+/// A file from a distant source is left to one reader up to this many pieces.
+const MAX_DISTANT_PIECES: u32 = 16;
 
 impl Table {
     /// The blocks that a registrant should read next.
@@ -85,7 +89,18 @@ impl Table {
         readers.map(|(peer, _)| peer)
     }
 
-    /// The maximum number of pieces in a registrant's next lease, or `None` while the probe's rate is awaited.
+    /// The host that is reading or has just read the first piece from a distant source. Zones share the reading anyway, so
+    /// that they share the sending.
+    fn warm_reader(&self, now: Now) -> Option<&PeerId> {
+        let probe = self.leases.out.values().find(|out| out.is_probe)?;
+        let is_new = now.saturating_since(probe.granted) < 2 * PROBE_HEAD_START;
+        let known = self.registrants.get(&probe.holder)?;
+        let is_fit = known.wants_all() && !known.is_weak() && !known.fails && !known.is_background;
+        (self.leases.is_distant && is_new && is_fit && !self.zones.are_several())
+            .then_some(&probe.holder)
+    }
+
+    /// The maximum number of pieces in a registrant's next lease, or `None` while the probe is awaited.
     fn share(
         &self,
         now: Now,
@@ -117,6 +132,10 @@ impl Table {
             && !self.leases.first_piece_time.is_some_and(is_quick);
         if may_outlast_tokens && probe_age.is_some_and(is_quick) {
             return None;
+        }
+        let is_short = pieces <= MAX_DISTANT_PIECES && readers.len() < FEW_READERS;
+        if is_short && let Some(first) = self.warm_reader(now).filter(|it| readers.contains(it)) {
+            return (first == to).then_some(u32::MAX);
         }
         if all < worth_a_request || may_outlast_tokens {
             let waiting = readers.iter().filter(|peer| !self.leases.has_share(peer));
@@ -338,6 +357,27 @@ pub(super) mod tests {
                 pieces,
                 "{millis}"
             );
+        }
+    }
+
+    #[test]
+    fn a_short_file_from_afar_is_left_to_its_first_reader() {
+        for (megabytes, is_distant, millis, is_left) in [
+            (30, true, 500, true),
+            (30, false, 500, false),
+            (300, true, 500, false),
+            (30, true, 2000, false),
+        ] {
+            let (mut table, meta, hosts) = of_layer(megabytes * 1_000_000, 3, false);
+            let (piece, extent) = (meta.layout.blocks_per_piece(), Extent::Probe);
+            let leases = &mut table.leases;
+            leases.insert_lease(NOW, hosts[0], Lease { id: 1, extent }, 0);
+            leases.unread.remove_run(0..piece);
+            leases.is_distant = is_distant;
+            let now = NOW + Duration::from_millis(millis);
+            let [first, other] = [0, 1].map(|it| table.next_run(now, LIMITS, &meta, &hosts[it]));
+            assert_eq!(first.map(|it| it.end) == meta.layout.blocks(), is_left);
+            assert_eq!(other.is_none(), is_left);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Outcome};
 
 /// With fewer readers than this, each gets its next lease shortly before the current one ends, to hide the source's
 /// latency. With more, the other readers keep the source busy.
-const FEW_READERS: usize = 8;
+pub(super) const FEW_READERS: usize = 8;
 /// The probe's reader gets its next lease after this long even if the first piece is incomplete, so that the request
 /// starts while its credentials are still valid. Hosts that started together have registered by then, so leases
 /// may also become longer than a piece.

@@ -17,6 +17,8 @@ use crate::responses::CHECK_TIME;
 use crate::stretch::Stretch;
 use crate::version_rule::Knowledge;
 
+/// The response times of a distant source. A new connection needs at least two round trips.
+const DISTANT_RESPONSE: Range<Duration> = Duration::from_millis(120)..Duration::from_secs(1);
 /// A lease is revoked after this long without a report, unless its reader is only [slow](crate::responses).
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A reader may have paused if it has not reported for this long.
@@ -160,6 +162,8 @@ pub(super) struct Leases {
     pub(super) first_piece_time: Option<Duration>,
     /// How long the source took to respond to the last probe or validation, in whole seconds.
     pub(super) response_time: Duration,
+    /// Whether the source seems to be far away, and not merely slow to respond.
+    pub(super) is_distant: bool,
     /// This host's stretch at the last registration or report.
     pub(super) stretch: Stretch,
 }
@@ -183,6 +187,7 @@ impl Leases {
             rates: Rates::default(),
             first_piece_time: None,
             response_time: Duration::ZERO,
+            is_distant: false,
             stretch: Stretch::CALM,
         }
     }
@@ -386,7 +391,9 @@ impl Leases {
     pub(super) fn note_response(&mut self, now: Now, id: u64) {
         if let Some(out) = self.out.get_mut(&id) {
             out.last_data_at = now;
-            self.response_time = Duration::from_secs(now.saturating_since(out.granted).as_secs());
+            let took = now.saturating_since(out.granted);
+            self.response_time = Duration::from_secs(took.as_secs());
+            self.is_distant = DISTANT_RESPONSE.contains(&took);
         }
     }
 
