@@ -217,6 +217,16 @@ impl Handle {
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
     pub async fn claim(&self, mut request: Fetch) -> Option<Claim> {
+        // The first bytes of such content should come from the parent cluster, or wait for their turn.
+        let source = self.ops.sources.source();
+        let is_capped = || {
+            source
+                .gate(&request.url, &[], dfnode_source::Urgency::Content)
+                .is_capped()
+        };
+        if request.content.is_some() && (self.ops.parents.is_some() || is_capped()) {
+            return None;
+        }
         self.ops.host_local.localise(&mut request).await;
         let (claim, answer) = ClaimRequest::new(request);
         let command = Command::Claim(Box::new(claim));

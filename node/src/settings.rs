@@ -13,6 +13,7 @@ use std::time::Duration;
 use dfnode_api::sources::SourceSettings;
 use dfnode_base::limits::ByteRate;
 use dfnode_credentials::NodeKey;
+use dfnode_source::ConnectionCaps;
 use dfnode_store::{DEFAULT_SHARE_SPACE, Portion, StoreConfig};
 use dfnode_transport::discovery::JoinTarget;
 use serde::de::{IntoDeserializer as _, value};
@@ -111,6 +112,16 @@ settings! { |config|
 }
 
 impl Settings {
+    pub(crate) fn connection_caps(&self) -> Option<ConnectionCaps> {
+        let mut tables: Vec<_> = self.source_keys().into_values().collect();
+        tables.retain(|it| it.connections.is_some());
+        if tables.is_empty() {
+            return None;
+        }
+        let cap_of = move |url: &Url| tables.iter().filter_map(|it| it.connections_for(url)).min();
+        Some(Box::new(cap_of))
+    }
+
     pub(crate) fn of_sources(&self) -> SourceSettings {
         SourceSettings {
             keys: self.source_keys(),

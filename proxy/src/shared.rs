@@ -37,6 +37,10 @@ use crate::usage::Accounts;
 
 /// How long a client may try to resume a response that was aborted for its wrong bytes.
 const SPOILT_TTL: Duration = Duration::from_mins(10);
+/// How long a file's ranges are served from the cache, after its server has ignored one.
+const WITHOUT_RANGES_TTL: Duration = Duration::from_mins(10);
+/// How long a repository's blobs are not claimed, after one claim has failed.
+const UNCLAIMED_TTL: Duration = Duration::from_secs(10);
 
 /// State shared by all connections.
 pub(crate) struct ProxyContext {
@@ -49,6 +53,10 @@ pub(crate) struct ProxyContext {
     pub(crate) given_to_pods: Recent<TaskId, VersionId>,
     /// The confirmed version of a public file that a client got last, by the hash of its URL.
     pub(crate) last_given: Recent<[u8; 32], VersionId>,
+    /// The files whose server has ignored a range, by the hash of their URL.
+    pub(crate) without_ranges: Recent<[u8; 32]>,
+    /// The repositories of which the cluster had a blob, or was reading one.
+    pub(crate) unclaimed: Recent<(Origin, String)>,
     pub(crate) distrust: Distrust,
     pub(crate) reviews: Reviews,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -138,6 +146,8 @@ impl ProxyContext {
             client,
             given_to_pods: Recent::new(Duration::MAX),
             last_given: Recent::new(Duration::from_hours(24)),
+            without_ranges: Recent::new(WITHOUT_RANGES_TTL),
+            unclaimed: Recent::new(UNCLAIMED_TTL),
             distrust: Distrust::default(),
             reviews: Reviews::default(),
             probing: KeyedLocks::default(),

@@ -23,6 +23,8 @@ pub struct ClaimRequest {
     /// The download that will follow.
     request: Fetch,
     began: Instant,
+    /// Whether the cluster has no other host.
+    pub is_alone: bool,
     reply: oneshot::Sender<Claim>,
 }
 
@@ -33,6 +35,7 @@ impl ClaimRequest {
         let asked = Self {
             request,
             began: Instant::now(),
+            is_alone: false,
             reply,
         };
         let answer = async { timeout(CLAIM_TIMEOUT, replied).await.ok()?.ok() };
@@ -73,7 +76,7 @@ impl OpenClaims {
             tracker.end_claim(now, &task);
             return None;
         };
-        let (granted, ended) = Claim::new(lease, claim.began);
+        let (granted, ended) = Claim::new(lease, claim.began, claim.is_alone);
         // The caller may have stopped waiting, which ends the claim.
         drop(claim.reply.send(granted));
         Some(ended)

@@ -1,13 +1,14 @@
 //! The node's own keys, `[source.NAME]`, which it uses for the local users that each names.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::Routes;
 use dfnode_source::hubs::Place;
-use dfnode_source::{Auth, Source, normalize};
+use dfnode_source::{Auth, Source, is_web, normalize};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use crate::providers::{has_user, place, user_name, usual_sources};
 /// How soon a changed file of credentials takes effect.
 const REREAD_AFTER: Duration = Duration::from_secs(1);
 
-/// A credential that a node uses for callers who have none.
+/// What the operator says of a source: a credential for callers who have none, or a limit on connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -29,7 +30,8 @@ pub struct NodeKey {
     /// The bucket, repository, owner or folder below which it is used, such as `s3://models/llm`.
     #[serde(deserialize_with = "prefix")]
     pub url: Url,
-    /// The names or ids of the local users who may use it, or `*` for all.
+    /// The names or ids of the local users who may use it, or `*` for all. Without any, there is no credential.
+    #[serde(default)]
     pub users: Vec<String>,
     /// The server, unless it is the vendor's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,6 +45,9 @@ pub struct NodeKey {
     /// Whether the cloud's metadata service may be asked for the role of this host.
     #[serde(default)]
     pub instance_metadata: bool,
+    /// The limit on the requests that this host has open at the source. With this, `url` may be a web server's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connections: Option<NonZeroUsize>,
 }
 
 fn prefix<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Url, D::Error> {
@@ -51,9 +56,9 @@ fn prefix<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Url, D::E
     let is_plain = is_plain && !url.path().contains('*');
     // A key serves all revisions of a repository.
     let is_plain = is_plain && !(Place::of(&url).is_some() && url.path().contains('@'));
-    let what = "`url` must be that of a store, a hub or HDFS, such as s3://BUCKET/FOLDER, without a pattern or revision";
+    let what = "`url` must be that of a store, a hub, HDFS or a web server, such as s3://BUCKET/FOLDER, without a pattern or revision";
     Some(url)
-        .filter(|url| is_plain && usual_sources(url.scheme()).is_some())
+        .filter(|url| is_plain && (usual_sources(url.scheme()).is_some() || is_web(url)))
         .ok_or_else(|| serde::de::Error::custom(what))
 }
 
@@ -63,6 +68,17 @@ impl NodeKey {
     /// # Errors
     /// With a message for the operator.
     pub fn check(&self) -> Result<(), String> {
+        let has_key =
+            !self.users.is_empty() || self.credentials.is_some() || self.instance_metadata;
+        let has_place = self.endpoint.is_some() || self.region.is_some();
+        if is_web(&self.url) && (has_key || has_place || self.connections.is_none()) {
+            let what = "the table of a web server or registry has only `url` and `connections`; a key needs the `url` of a \
+                store, a hub or HDFS, such as s3://BUCKET/FOLDER";
+            return Err(what.to_owned());
+        }
+        if is_web(&self.url) && (!self.url.username().is_empty() || self.url.password().is_some()) {
+            return Err("`url` must not have a login".to_owned());
+        }
         if let Some(path) = &self.credentials {
             let variables = read_variables(path)?;
             if variables.is_empty() {
@@ -99,9 +115,24 @@ impl NodeKey {
             || user_name(uid).is_some_and(|name| is_listed(&name))
     }
 
-    /// Whether the normalized `url` is this key's, or lies below that.
+    /// The limit on the connections for a request with the normalized `url`.
+    #[doc(hidden)]
+    pub fn connections_for(&self, url: &Url) -> Option<usize> {
+        let limit = self.connections.filter(|_| self.is_above(url))?;
+        Some(limit.get())
+    }
+
+    /// Whether the table is more than a limit, and the normalized `url` is its own or lies below that.
     #[doc(hidden)]
     pub fn covers(&self, url: &Url) -> bool {
+        let is_only_limit = self.connections.is_some()
+            && self.users.is_empty()
+            && (&self.endpoint, &self.region, &self.credentials) == (&None, &None, &None)
+            && !self.instance_metadata;
+        !is_only_limit && !is_web(&self.url) && self.is_above(url)
+    }
+
+    fn is_above(&self, url: &Url) -> bool {
         let mut own = self.url.clone();
         // Any endpoint will do. At a hub, a single name is that of an owner.
         own.set_query(url.query());
@@ -109,8 +140,12 @@ impl NodeKey {
             own = normalize(&own).unwrap_or(own);
         }
         let rest = url.path().strip_prefix(own.path().trim_end_matches('/'));
-        (url.scheme(), url.authority()) == (own.scheme(), own.authority())
-            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        let is_same_server = if is_web(url) {
+            url.origin() == own.origin()
+        } else {
+            (url.scheme(), url.authority()) == (own.scheme(), own.authority())
+        };
+        is_same_server && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 

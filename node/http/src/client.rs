@@ -123,6 +123,20 @@ impl HttpClient {
         }
     }
 
+    /// Creates a client that uses the idle connections of this one, and leaves its own to it. Both must trust the same
+    /// roots, and be allowed to reach the same servers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sharing_pool(&self, dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
+        Self {
+            connector: Arc::new(Connector {
+                dialer,
+                trust,
+                pool: self.connector.pool.clone(),
+            }),
+        }
+    }
+
     /// Returns the client's dialer.
     pub fn dialer(&self) -> &Dialer {
         &self.connector.dialer

@@ -25,8 +25,8 @@ struct Idle {
     is_watched: bool,
 }
 
-/// Idle connections by origin.
-#[derive(Debug, Default)]
+/// Idle connections by origin. Clones share them.
+#[derive(Debug, Clone, Default)]
 pub(super) struct Pool {
     idle: Arc<Mutex<Idle>>,
 }

@@ -8,9 +8,9 @@ use hyper::header::TRANSFER_ENCODING;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::control::Flow;
 use super::events::{Redirects, SourceEvent};
 use super::failure::{final_, of_error, of_unframed_error, silent, transient};
-use super::parts::Flow;
 use super::response::{Response, next_chunk};
 use super::timeouts::Patience;
 
@@ -106,6 +106,12 @@ impl Sink {
             .send(event)
             .await
             .map_err(|_| ReadError::Cancelled)
+    }
+
+    /// Whether the source has yet to send a byte, as far as that can be told beside a rate limit.
+    pub(super) fn has_no_bytes(&self) -> bool {
+        self.flow.as_ref().is_some_and(|it| !it.has_begun())
+            && !self.limits.iter().any(Meter::is_exhausted)
     }
 
     /// Delivers the `window` of a body and returns the number of bytes delivered.

@@ -79,6 +79,11 @@ impl Clients {
         self.common.clone()
     }
 
+    /// That client, if it trusts exactly these further roots.
+    pub(super) fn trusting(&self, cacert: &[Vec<u8>]) -> Option<&HttpClient> {
+        (self.config.cacert == cacert).then_some(&self.common.http)
+    }
+
     /// Resolves a URL's host.
     pub(super) async fn addresses(&self, url: &Url, limit: Duration) -> Option<Vec<IpAddr>> {
         let origin = Origin::of_url(url)?;

@@ -62,6 +62,12 @@ pub fn of_status(status: StatusCode, headers: &HeaderMap, host: &str) -> SourceF
 }
 
 fn retry_after_ms(headers: &HeaderMap) -> u64 {
+    let wait = named_pause(headers).unwrap_or(DEFAULT_RETRY_AFTER);
+    u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The pause that a busy source asks for, if it names one.
+pub(crate) fn named_pause(headers: &HeaderMap) -> Option<Duration> {
     let text = |name| {
         headers
             .get(name)
@@ -79,9 +85,7 @@ fn retry_after_ms(headers: &HeaderMap) -> u64 {
         let until: SystemTime = httpdate::parse_http_date(after).ok()?;
         Some(until.duration_since(now).unwrap_or_default())
     });
-    let asked = asked.max(until_renewal(headers));
-    let wait = asked.unwrap_or(DEFAULT_RETRY_AFTER).min(Pause::MAX);
-    u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)
+    Some(asked.max(until_renewal(headers))?.min(Pause::MAX))
 }
 
 /// Classifies an error while reading a body.

@@ -12,6 +12,7 @@ mod first;
 mod location;
 mod part;
 mod reach;
+mod sending;
 mod substitutes;
 mod through_parent;
 mod validate;
@@ -19,7 +20,7 @@ mod validate;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,10 +31,13 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use url::Url;
 
+#[cfg(test)]
+pub(crate) use self::sending::NO_PLACE;
 use super::auth::Auth;
 use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::config::SourceConfig;
+use super::control::{Gate, Servers, Urgency};
 use super::events::{HeadAt, Redirects, SourceEvent};
 use super::failure::of_status;
 use super::head::{ContentRange, is_for_one_user, read as read_head, restrict, varies};
@@ -41,13 +45,13 @@ use super::headers::of_caller;
 use super::held::{Held, held};
 use super::hints::{Hints, Key, Strategy};
 use super::hubs::{Expected, Hub};
+use super::open_response::OpenResponse;
 use super::parent::Parents;
 use super::pause::Pause;
 use super::reasons::{Reasons, Recipient};
-use super::redact::host_of;
 use super::request::{ReadRequest, SourceRequest};
 use super::response::{FirstResponse, Response};
-use super::send::{FinalResponse, Target, send};
+use super::send::{FinalResponse, Target};
 use super::sign::{HttpRules, Signer};
 use super::timeouts::Patience;
 use super::version_match::{Fit, fit};
@@ -69,10 +73,11 @@ pub(crate) struct Endpoint {
 /// The connections and hints that all reads share.
 #[derive(Debug)]
 pub(crate) struct HttpReader {
-    clients: Clients,
+    pub(super) clients: Clients,
     pub(crate) patience: Patience,
     pub(crate) reasons: Reasons,
     hints: Hints,
+    pub(crate) servers: Servers,
 }
 
 impl HttpReader {
@@ -85,6 +90,7 @@ impl HttpReader {
             clients: Clients::new(config.clone(), Arc::clone(routes))?,
             reasons: Reasons::default(),
             hints: Hints::default(),
+            servers: Servers::default(),
         })
     }
 
@@ -95,7 +101,8 @@ impl HttpReader {
         request: &ReadRequest,
         sink: &Sink,
     ) -> Result<u64, ReadError> {
-        let context = self.context(endpoint, request, Arc::clone(&sink.redirects))?;
+        let redirects = Arc::clone(&sink.redirects);
+        let context = self.context_with(endpoint, request, redirects, request.urgency())?;
         let read = Read {
             context,
             sink,
@@ -121,11 +128,30 @@ impl HttpReader {
         self.hints.strategy(Key::of(request)) < Strategy::Whole
     }
 
-    /// Whether the server has given this host the requested version without a redirect.
-    pub(crate) fn is_direct(&self, request: &ReadRequest) -> bool {
-        let key = Key::of(request);
-        matches!(request.extent(), Extent::Blocks { meta, .. }
-            if self.hints.has_seen(key, meta.version) && self.hints.redirect(key, meta.version).is_none())
+    fn open_response(&self, request: &ReadRequest) -> Option<Arc<OpenResponse>> {
+        let Extent::Blocks { meta, .. } = request.extent() else {
+            return None;
+        };
+        let key = Key::of(request).of_download(&request.download);
+        let open = self.hints.open_response(key, meta.version);
+        open.filter(|it| it.reaches_end())
+    }
+
+    /// Whether the response to the probe of this download is open and reaches to the end of the file.
+    pub(crate) fn has_open_response(&self, request: &ReadRequest) -> bool {
+        self.open_response(request).is_some()
+    }
+
+    /// Whether that response is still bringing the bytes before those of `request`.
+    pub(crate) fn awaits_open_response(&self, request: &ReadRequest) -> bool {
+        let open = self.open_response(request);
+        open.is_some_and(|it| it.is_lent_before(request.what.from))
+    }
+
+    /// The gate to the server of the web `url` for `request`.
+    pub(crate) fn gate(&self, url: &Url, request: &ReadRequest, urgency: Urgency) -> Gate {
+        let cap = self.servers.cap([url, &request.what.url]);
+        Gate::new(self.servers.of(url), &request.secrets(), cap, urgency)
     }
 
     /// Whether a plain GET for this request failed recently.
@@ -133,11 +159,21 @@ impl HttpReader {
         self.hints.has_failed(Key::of(request))
     }
 
+    /// The context for a question about a file or folder.
     pub(crate) fn context<'a>(
+        &'a self,
+        endpoint: Endpoint,
+        request: &'a ReadRequest,
+    ) -> Result<RequestContext<'a>, SourceFailure> {
+        self.context_with(endpoint, request, Redirects::default(), Urgency::Question)
+    }
+
+    fn context_with<'a>(
         &'a self,
         Endpoint { url, backend }: Endpoint,
         request: &'a ReadRequest,
         redirects: Redirects,
+        urgency: Urgency,
     ) -> Result<RequestContext<'a>, SourceFailure> {
         let ReadRequest {
             what,
@@ -150,6 +186,8 @@ impl HttpReader {
         let identity = certificate.zip(Origin::of_url(&url).map(|origin| origin.authority));
         Ok(RequestContext {
             redirects,
+            gate: self.gate(&url, request, urgency),
+            repeated: AtomicUsize::new(0),
             http: self,
             request: what,
             expected: request.expected.as_deref(),
@@ -194,6 +232,9 @@ pub(super) struct RequestContext<'a> {
     /// The key of a hub's file by its web URL, which is the same before and after its digest is known.
     key_at_hub: Option<Key>,
     redirects: Redirects,
+    gate: Gate,
+    /// How many of its requests were repeated after a passing error.
+    repeated: AtomicUsize,
 }
 
 /// A response with its parsed head.
@@ -265,9 +306,12 @@ impl RequestContext<'_> {
 
     /// Whether a store or hub asks for the same request again. A web server may mean that it cannot handle ranges.
     fn is_stores_passing_error(&self, answer: &ParsedResponse) -> bool {
+        answer.is_passing_error() && self.is_from_store(answer)
+    }
+
+    fn is_from_store(&self, answer: &ParsedResponse) -> bool {
         let has = |name: &str| answer.response.headers().contains_key(name);
-        answer.is_passing_error()
-            && (!is_web(&self.request.url) || STORE_MARKS.into_iter().any(has))
+        !is_web(&self.request.url) || STORE_MARKS.into_iter().any(has)
     }
 
     /// Sends one GET to `start`, an earlier redirect target, or else to the request's URL.
@@ -277,63 +321,6 @@ impl RequestContext<'_> {
         extra: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
         self.send(Method::GET, start, extra).await
-    }
-
-    /// Sends a request that is not for the content, such as one for a listing.
-    pub(super) async fn ask(
-        &self,
-        method: Method,
-        extra: &HeaderMap,
-    ) -> Result<FinalResponse, SourceFailure> {
-        let (client, patience) = (&self.client, self.http.patience);
-        send(
-            client,
-            patience,
-            method,
-            &self.start,
-            extra,
-            self.signer,
-            self.recipient,
-        )
-        .await
-    }
-
-    async fn send(
-        &self,
-        method: Method,
-        start: Option<&Target>,
-        extra: &HeaderMap,
-    ) -> Result<ParsedResponse, SourceFailure> {
-        let start = start.unwrap_or(&self.start);
-        let sent = send(
-            &self.client,
-            self.http.patience,
-            method,
-            start,
-            extra,
-            self.signer,
-            self.recipient,
-        )
-        .await;
-        let answer = sent.map(|last| self.parse(start, last));
-        let answer = answer.and_then(|answer| self.check_head(&answer).map(|()| answer));
-        answer.inspect_err(|failure| {
-            // A plain GET would fail the same way.
-            if matches!(failure, SourceFailure::Final { .. }) {
-                self.http.hints.note_plain(self.key, true);
-            }
-        })
-    }
-
-    /// Takes the response to the caller's own request, if there is one.
-    fn take_first_response(&self) -> Option<ParsedResponse> {
-        let last = FinalResponse {
-            response: self.first_response?.take()?,
-            host: host_of(&self.start.url),
-            redirect: None,
-            hops: Vec::new(),
-        };
-        Some(self.parse(&self.start, last))
     }
 
     fn parse(&self, start: &Target, last: FinalResponse) -> ParsedResponse {

@@ -1,7 +1,7 @@
 //! Reads from sources, one extent at a time.
 //!
 //! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them, and
-//! `parts` uses several connections for that. `ranged` reads all that has no conditional ranges: WebHDFS, and the files
+//! `parts` uses several connections for that, as far as `control` allows. `ranged` reads all that has no conditional ranges: WebHDFS, and the files
 //! and helpers in `supply`. `auth` decides which parts of a request are secret. `parent` takes the bytes from another
 //! cluster.
 //!
@@ -21,6 +21,7 @@ mod checksums;
 mod client;
 mod config;
 mod content;
+mod control;
 mod events;
 mod failure;
 #[doc(hidden)]
@@ -63,20 +64,23 @@ mod validators;
 mod version_match;
 mod xml;
 
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::limits::Meter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
-use dfnode_http::{Lapse, Routes, Wait};
-use dfnode_tracker::SourceFailure;
+use dfnode_http::{HttpClient, Lapse, Routes, Wait};
+use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 use url::Url;
 
 pub use self::auth::{Auth, is_credentialed, secrets};
@@ -87,6 +91,8 @@ use self::body::{ReadError, Sink, Stalls};
 pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
 pub use self::content::{ContentName, authority};
+use self::control::Flow;
+pub use self::control::{ConnectionCaps, Gate, Reply, Responder, Urgency};
 use self::events::Redirects;
 pub use self::events::{Confirmed, HeadAt, SourceEvent};
 pub use self::failure::{PROXY_REFUSAL, of_status};
@@ -99,15 +105,14 @@ use self::hubs::{Grants, Listings, Lookups};
 pub use self::inspection::Inspection;
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
-use self::parts::{Flow, Gauges};
 pub use self::pause::Pause;
 pub use self::ranged::Description;
 use self::reasons::Topic;
 pub use self::reasons::{one_line, reason_of};
 pub use self::redact::Redacted;
-pub use self::request::{ReadRequest, SourceRequest};
+pub use self::request::{PROBE_BYTES, ReadRequest, SourceRequest};
 use self::requester::Requester;
-pub use self::response::FirstResponse;
+pub use self::response::{FirstResponse, RedirectHead};
 pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::sign::RingCrypto;
 pub use self::timeouts::Patience;
@@ -117,6 +122,9 @@ pub use self::xml::xml_element;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
+/// For how long a later read of a file, and its first, is repeated after a 403 while the server is serving others.
+const FORBIDDEN_RANGE_PATIENCE: Duration = Duration::from_secs(30);
+const FORBIDDEN_PROBE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Reads sources. Clones share their connections.
 #[derive(Debug, Clone)]
@@ -125,7 +133,6 @@ pub struct Source {
     listings: Arc<Listings>,
     grants: Arc<Grants>,
     lookups: Arc<Lookups>,
-    gauges: Arc<Gauges>,
 }
 
 impl Source {
@@ -148,7 +155,6 @@ impl Source {
             listings: Arc::default(),
             grants: Arc::default(),
             lookups: Arc::default(),
-            gauges: Arc::default(),
         })
     }
 
@@ -183,6 +189,7 @@ impl Source {
         SourceRead {
             redirects,
             events,
+            peeked: None,
             task: task.abort_handle(),
         }
     }
@@ -209,7 +216,7 @@ impl Source {
         range: Range<u64>,
     ) -> Result<Bytes, SourceFailure> {
         let endpoint = endpoint_of(&request.what.url)?;
-        let context = self.http.context(endpoint, request, Redirects::default())?;
+        let context = self.http.context(endpoint, request)?;
         sample::run(&context, range).await
     }
 
@@ -248,13 +255,31 @@ impl Source {
         if file.path().ends_with('/') {
             file.set_path(&format!("{}file", file.path()));
         }
-        let context = endpoint_of(&file)
-            .and_then(|endpoint| self.http.context(endpoint, request, Redirects::default()));
+        let context = endpoint_of(&file).and_then(|endpoint| self.http.context(endpoint, request));
         match context {
             Ok(context) => context.lapse(wait).await,
             // The request itself fails with this error.
             Err(_) => std::future::pending().await,
         }
+    }
+
+    /// The gate for a request to the web `url` that its caller sends itself, with these headers.
+    #[doc(hidden)]
+    pub fn gate(&self, url: &Url, headers: &[(String, String)], urgency: Urgency) -> Gate {
+        let (servers, secrets) = (&self.http.servers, secrets(url, headers, None));
+        Gate::new(servers.of(url), &secrets, servers.cap([url, url]), urgency)
+    }
+
+    /// The client of the reads without an allowlist, if they trust exactly these further roots.
+    #[doc(hidden)]
+    pub fn client_trusting(&self, cacert: &[Vec<u8>]) -> Option<&HttpClient> {
+        self.http.clients.trusting(cacert)
+    }
+
+    /// Applies the operator's limits to the requests that follow.
+    #[doc(hidden)]
+    pub fn set_connection_caps(&self, caps: Option<ConnectionCaps>) {
+        self.http.servers.set_caps(caps);
     }
 
     /// The reason with which a store or hub has just answered `request` with `status`. It is only for that caller.
@@ -330,23 +355,37 @@ impl Source {
         if let Some(ranged) = requester.backend.ranged(requester) {
             return ranged::reader::read(&*ranged, request, sink).await;
         }
-        let gauge = self.gauges.of(&endpoint.url);
-        if let Some(range) = parts::range_of(self, request, &gauge) {
-            return Box::pin(parts::read(self, request, range, gauge, sink)).await;
+        let gate = self.http.gate(&endpoint.url, request, Urgency::Optional);
+        if let Some(range) = parts::range_of(self, request, gate.server()) {
+            return Box::pin(parts::read(self, request, range, gate, sink)).await;
         }
-        sink.flow = Some(Flow::new(Arc::clone(&gauge), request.role));
-        let is_crowded = gauge.has_short_reads();
-        let outcome = self.http.read(endpoint, request, sink).await;
-        if let Err(ReadError::Failed(failure)) = &outcome
-            && sink.flow.as_ref().is_some_and(|flow| !flow.has_begun())
-            && parts::make_way(&gauge, request, failure, is_crowded).await
-        {
-            sink.flow = Some(Flow::new(gauge, request.role));
-            let endpoint = endpoint_of(&request.what.url)?;
-            return self.http.read(endpoint, request, sink).await;
+        let began = Instant::now();
+        loop {
+            sink.flow = Some(Flow::new(Arc::clone(gate.server())));
+            let (endpoint, asked) = (endpoint_of(&request.what.url)?, Instant::now());
+            let outcome = self.http.read(endpoint, request, sink).await;
+            let is_forbidden = matches!(
+                outcome,
+                Err(ReadError::Failed(SourceFailure::Refused { status: 403 }))
+            );
+            let has_begun = sink.flow.as_ref().is_some_and(Flow::has_begun);
+            if !is_forbidden || has_begun || !may_be_one_too_many(&gate, request, began, asked) {
+                return outcome;
+            }
         }
-        outcome
     }
+}
+
+/// Whether a 403 may mean only that a web server has too many connections. If so, the next request waits for its turn.
+fn may_be_one_too_many(gate: &Gate, request: &ReadRequest, began: Instant, asked: Instant) -> bool {
+    let (patience, only_for_parts) = match request.extent() {
+        _ if !is_web(&request.what.url) || request.role.is_optional() => return false,
+        // The server has given this file before, so the caller has the right to it.
+        Extent::Blocks { .. } => (FORBIDDEN_RANGE_PATIENCE, false),
+        Extent::Probe => (FORBIDDEN_PROBE_PATIENCE, true),
+        Extent::Validate { .. } => return false,
+    };
+    !request.is_race && began.elapsed() < patience && gate.blame_crowd(asked, only_for_parts)
 }
 
 fn endpoint_of(url: &Url) -> Result<Endpoint, SourceFailure> {
@@ -359,6 +398,8 @@ fn endpoint_of(url: &Url) -> Result<Endpoint, SourceFailure> {
 #[derive(Debug)]
 pub struct SourceRead {
     events: mpsc::Receiver<SourceEvent>,
+    /// An event that was taken from `events` early.
+    peeked: Option<SourceEvent>,
     redirects: Redirects,
     task: AbortHandle,
 }
@@ -369,7 +410,20 @@ impl SourceRead {
     /// # Cancel safety
     /// No event is lost.
     pub async fn next(&mut self) -> Option<SourceEvent> {
-        self.events.recv().await
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<SourceEvent>> {
+        match self.peeked.take() {
+            Some(event) => Poll::Ready(Some(event)),
+            None => self.events.poll_recv(cx),
+        }
+    }
+
+    /// Waits for the event after a head, and leaves it in place. Returns whether it has bytes.
+    async fn delivers(&mut self) -> bool {
+        self.peeked = self.next().await;
+        matches!(self.peeked, Some(SourceEvent::Bytes(_)))
     }
 
     /// The URLs that the request for the last head or confirmation was redirected to.

@@ -1,4 +1,4 @@
-//! A first response that reaches to the end of its file, because the URL may allow no second request.
+//! The response to a probe, for the reads that follow it. It reaches to the end of the file if no other host may read that.
 //!
 //! The tracker reads a file by several leases. Each borrows the response for its range, and gives it back for the range
 //! that follows.
@@ -21,6 +21,7 @@ use tokio::time::sleep;
 
 /// A response that no read continues is closed after this time.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(20);
+const POOLING_TIME: Duration = Duration::from_millis(2);
 
 /// A response that the reads of one version take in turn.
 pub(crate) struct OpenResponse {
@@ -31,6 +32,7 @@ pub(crate) struct OpenResponse {
     /// The probe's lease reads up to this offset, in more than one turn.
     first_piece_end: u64,
     end: u64,
+    length: u64,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -66,6 +68,7 @@ impl OpenResponse {
             version: meta.version,
             first_piece_end: meta.layout.range_of_run(&first_piece).end,
             end,
+            length: meta.layout.length()?,
             state: Mutex::new(State::Idle(Unread {
                 at: 0,
                 chunk: Bytes::new(),
@@ -104,6 +107,34 @@ impl OpenResponse {
             }
             changed.await;
         }
+    }
+
+    /// Whether it is open, and brings all the rest of the file.
+    pub(crate) fn reaches_end(&self) -> bool {
+        self.end == self.length && !matches!(*self.state.lock(), State::Closed)
+    }
+
+    /// Whether a read has it that ends at `offset` or earlier.
+    pub(crate) fn is_lent_before(&self, offset: u64) -> bool {
+        matches!(*self.state.lock(), State::Lent { to } if to <= offset)
+    }
+
+    pub(crate) const fn ends_at(&self, offset: u64) -> bool {
+        self.end == offset
+    }
+
+    /// Waits until the response has ended.
+    pub(crate) async fn closed(&self) {
+        loop {
+            let mut changed = pin!(self.changed.notified());
+            changed.as_mut().enable();
+            if matches!(*self.state.lock(), State::Closed) {
+                break;
+            }
+            changed.await;
+        }
+        // Its connection returns to the pool a moment later.
+        sleep(POOLING_TIME).await;
     }
 
     /// Ends the response, at the latest when its current read ends.

@@ -12,7 +12,8 @@ use url::Url;
 
 use super::auth::{Auth, secrets};
 use super::content::ContentName;
-use super::hubs::Expected;
+use super::control::Urgency;
+use super::hubs::{Expected, Hub};
 use super::pack::Pack;
 use super::parent::Parents;
 use super::parent::protocol::Reason;
@@ -23,7 +24,7 @@ use super::supply::Supply;
 use super::url_parts::{has_ticket, is_web};
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
-pub(crate) const PROBE_BYTES: u64 = 4 * 1024 * 1024;
+pub const PROBE_BYTES: u64 = 4 * 1024 * 1024;
 /// The longest request to a store beside other hosts. One that takes over usually begins four pieces ahead.
 pub(crate) const MAX_SHARED_BYTES: u64 = 3 * PROBE_BYTES;
 /// The size of the probe if the first piece is not wanted. A shorter response would not count as progress.
@@ -54,6 +55,7 @@ pub struct SourceRequest {
 
 /// A [`SourceRequest`] with the caller's credential, if any. It prints no secret.
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct ReadRequest {
     pub(crate) what: SourceRequest,
     pub(crate) auth: Option<Auth>,
@@ -67,6 +69,8 @@ pub struct ReadRequest {
     pub(crate) expected: Option<Arc<Expected>>,
     pub(crate) is_authorized: bool,
     pub(crate) is_race: bool,
+    /// Whether a passing error is repeated, because the caller does not.
+    pub(crate) repeats: bool,
     /// What a probe asks for. It ends at `u64::MAX` if its response must reach to the end of the file.
     pub(crate) probe: Range<u64>,
     /// Only reads of the same download continue each other's responses.
@@ -95,6 +99,7 @@ impl ReadRequest {
             expected: None,
             is_authorized: false,
             is_race: false,
+            repeats: false,
             probe: 0..PROBE_BYTES,
             download: [0; 32],
             can_log_in: false,
@@ -134,6 +139,14 @@ impl ReadRequest {
     #[must_use]
     pub const fn with_race(mut self, is_race: bool) -> Self {
         self.is_race = is_race;
+        self
+    }
+
+    /// Has the request sent again after a passing error, for a few seconds, unless the cluster can stand in.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_repeats(mut self) -> Self {
+        self.repeats = true;
         self
     }
 
@@ -273,16 +286,18 @@ impl ReadRequest {
         self.probe = if is_short { first..self.to } else { 0..1 };
     }
 
-    /// Has the probe of a whole web file request all of it, because its URL may work only once.
+    /// Has the probe of a whole file at a web server or hub request all of it, so that the following leases continue its response.
     ///
     /// That wastes the bytes on their way if another host reads the next piece. Unless this host `is_alone`, it is
-    /// therefore done only for a URL with a ticket. The signatures of stores and CDNs last for a time instead.
+    /// therefore done only for a URL with a ticket, which may work only once. The signatures of stores and CDNs last for a
+    /// time instead.
     #[doc(hidden)]
     pub fn open_probe(&mut self, is_alone: bool) {
         let (url, signature) = (&self.what.url, Signature::of(&self.what.url));
         let is_timed = url.query_pairs().any(|(name, _)| signature.has(&name));
-        let may_work_once = is_web(url) && self.what.content.is_none() && !is_timed;
-        if may_work_once && self.parents.is_none() && (is_alone || has_ticket(url)) {
+        let may_work_once = has_ticket(url) && self.what.content.is_none();
+        let is_fit = is_web(url) && !is_timed || Hub::of(url).is_some();
+        if is_fit && self.parents.is_none() && (is_alone || may_work_once && is_web(url)) {
             self.probe.end = u64::MAX;
         }
     }
@@ -298,6 +313,21 @@ impl ReadRequest {
             return 1;
         }
         self.probe.end.min(PROBE_BYTES)
+    }
+
+    /// Whether this validates a version that the caller gets also if the source is down.
+    pub(crate) const fn has_stand_in(&self) -> bool {
+        matches!(self.extent(), Extent::Validate { meta } if meta.public || self.is_authorized)
+    }
+
+    /// How long a read may wait for a server that is at its limit.
+    pub(crate) const fn urgency(&self) -> Urgency {
+        match self.extent() {
+            _ if self.role.is_optional() => Urgency::Optional,
+            _ if self.is_race || self.has_stand_in() => Urgency::Prompt,
+            Extent::Validate { .. } => Urgency::Question,
+            Extent::Probe | Extent::Blocks { .. } => Urgency::Content,
+        }
     }
 
     /// The tracker's limit, if other hosts want the file.

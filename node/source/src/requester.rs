@@ -13,7 +13,6 @@ use url::Url;
 
 use crate::ReadRequest;
 use crate::backend::Backend;
-use crate::events::Redirects;
 use crate::failure::{final_, of_error, of_status, transient};
 use crate::http::{Endpoint, HttpReader};
 use crate::hubs::{Grants, Listings, Lookups};
@@ -64,11 +63,7 @@ impl<'a> Requester<'a> {
         extra: &HeaderMap,
     ) -> Result<FinalResponse, SourceFailure> {
         let (http, backend) = (self.http, self.backend);
-        let context = http.context(
-            Endpoint { url, backend },
-            self.request,
-            Redirects::default(),
-        )?;
+        let context = http.context(Endpoint { url, backend }, self.request)?;
         Box::pin(context.ask(method, extra)).await
     }
 
@@ -78,10 +73,7 @@ impl<'a> Requester<'a> {
             url,
             backend: self.backend,
         };
-        if let Ok(context) = self
-            .http
-            .context(endpoint, self.request, Redirects::default())
-        {
+        if let Ok(context) = self.http.context(endpoint, self.request) {
             context.keep_location(answer);
         }
     }

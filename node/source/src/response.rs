@@ -2,11 +2,17 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError};
 use http_body_util::BodyExt as _;
+use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
+use tokio::time::sleep;
+
+/// How long a long first response waits for its probe.
+const MAX_UNREAD_TIME: Duration = Duration::from_secs(5);
 
 pub(super) type Response = hyper::Response<Body>;
 
@@ -14,15 +20,32 @@ pub(super) type Response = hyper::Response<Body>;
 ///
 /// The request must have asked for a range from the first byte, with the read's URL and headers.
 #[derive(Clone, Default)]
-pub struct FirstResponse(Arc<Mutex<Option<Response>>>);
+pub struct FirstResponse(Arc<Mutex<Option<Redirected>>>);
+
+/// A response, and the redirects that have led to it.
+type Redirected = (Response, Vec<RedirectHead>);
+/// The status and the headers of a redirect.
+pub type RedirectHead = (StatusCode, HeaderMap);
 
 impl FirstResponse {
     /// Keeps a response whose body is unread.
     pub fn put(&self, response: hyper::Response<Body>) {
-        *self.0.lock() = Some(response);
+        *self.0.lock() = Some((response, Vec::new()));
     }
 
-    pub(super) fn take(&self) -> Option<Response> {
+    /// Like [`put`](Self::put), for a long response, to which these `redirects` have led. It is closed unless a probe
+    /// takes it soon, because it keeps a place at its server.
+    #[doc(hidden)]
+    pub fn put_redirected(&self, response: hyper::Response<Body>, redirects: Vec<RedirectHead>) {
+        *self.0.lock() = Some((response, redirects));
+        let kept = Arc::downgrade(&self.0);
+        tokio::spawn(async move {
+            sleep(MAX_UNREAD_TIME).await;
+            drop(kept.upgrade().and_then(|it| it.lock().take()));
+        });
+    }
+
+    pub(super) fn take(&self) -> Option<Redirected> {
         self.0.lock().take()
     }
 }

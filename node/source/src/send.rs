@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::{RedirectChain, RedirectPolicy, Wait, drain};
-use dfnode_tracker::{Extent, SourceFailure};
+use dfnode_tracker::SourceFailure;
 use http_body_util::{BodyExt as _, Full};
 use hyper::Method;
 use hyper::header::{HeaderMap, LOCATION};
@@ -72,8 +72,7 @@ pub(super) async fn send(
     let has_credential = signer.is_some_and(|it| it.auth.is_some()) || has_user_info(&url);
     let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, has_credential);
     let mut hops = Vec::new();
-    let request = recipient.request;
-    let has_stand_in = matches!(request.extent(), Extent::Validate { meta } if meta.public || request.is_authorized);
+    let has_stand_in = recipient.request.has_stand_in();
     loop {
         let host = host_of(chain.url());
         let mut headers = chain.headers();

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::events::SourceEvent;
-use super::{ReadRequest, Source, SourceRead, endpoint_of, is_web};
+use super::{Gate, ReadRequest, Source, SourceRead, Urgency, endpoint_of, is_web};
 
 /// The pause after a spare request has failed, unless the source asks for a longer one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
@@ -29,7 +29,7 @@ pub(crate) struct Attempt {
     spare: parking_lot::Mutex<Option<Spare>>,
 }
 
-/// A further attempt, until its first event.
+/// A further attempt, until it has bytes or a definite failure. Returns its first event too.
 type Spare = BoxFuture<'static, (Attempt, Option<SourceEvent>)>;
 
 impl std::fmt::Debug for Attempt {
@@ -55,29 +55,37 @@ impl Attempt {
 
     async fn second(source: Source, request: ReadRequest) -> (Self, Option<SourceEvent>) {
         let asked = Instant::now();
-        let last_byte = || {
-            source
-                .gauges
-                .of(&endpoint_of(&request.what.url).ok()?.url)
+        let gate = Self::gate(&source, &request);
+        let offset = request.what.from;
+        // The first request may only be waiting for its turn, for the probe's response, or for a cold cache.
+        let is_lost = |gate: &Gate| {
+            gate.server()
                 .heard()
+                .is_some_and(|at| asked < at + RECENTLY)
+                && asked.elapsed() >= gate.server().time_to_reach(offset)
+                && !gate.is_full()
+                && !source.http.awaits_open_response(&request)
         };
         loop {
             sleep(source.http.patience.stall).await;
-            if last_byte().is_some_and(|at| asked < at + RECENTLY) {
+            if gate.as_ref().is_some_and(is_lost) {
                 break;
             }
         }
         let mut second = Self::alone(&source, request);
-        match second.read.next().await {
-            // A response without ranges may be busy with the bytes that it has to skip.
-            Some(SourceEvent::Head(head)) if head.head.ranges => {
-                (second, Some(SourceEvent::Head(head)))
-            }
-            _ => {
-                drop(second);
-                std::future::pending().await
-            }
+        let head = second.read.next().await;
+        // A response without ranges may be busy with the bytes that it has to skip.
+        let has_ranges = matches!(&head, Some(SourceEvent::Head(it)) if it.head.ranges);
+        if has_ranges && second.read.delivers().await {
+            return (second, head);
         }
+        drop(second);
+        std::future::pending().await
+    }
+
+    fn gate(source: &Source, request: &ReadRequest) -> Option<Gate> {
+        let url = endpoint_of(&request.what.url).ok()?.url;
+        Some(source.http.gate(&url, request, Urgency::Content))
     }
 
     fn alone(source: &Source, request: ReadRequest) -> Self {
@@ -104,6 +112,12 @@ impl Attempt {
                     // A token or a signed URL may have expired since the first request, which can still finish.
                     Some(SourceEvent::End(Err(SourceFailure::Refused { .. }))) if !can_renew => {
                         return std::future::pending().await;
+                    }
+                    head @ Some(SourceEvent::Head(_)) => {
+                        if spare.read.delivers().await {
+                            return (spare, head);
+                        }
+                        Duration::ZERO
                     }
                     event => return (spare, event),
                 };

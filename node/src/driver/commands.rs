@@ -113,7 +113,10 @@ impl Driver {
                 self.callers
                     .handle_get(now, &mut self.machines, &mut self.tasks, job);
             }
-            Command::Claim(claim) => self.callers.handle_claim(now, &mut self.machines, *claim),
+            Command::Claim(mut claim) => {
+                claim.is_alone = self.mesh.gossip().members().next().is_none();
+                self.callers.handle_claim(now, &mut self.machines, *claim);
+            }
             Command::Supply(task, reply) => drop(reply.send(self.supply(now, task))),
             Command::Relayed(task, version, at) => self.callers.note_relayed(task, version, at),
             Command::Detour(.., reply) if reply.is_closed() => {}

@@ -115,6 +115,7 @@ impl DriverContext {
         self.limits.task.set(settings.task_limit());
         self.store.set_limits(settings.store());
         self.store.set_share_space(settings.share_space());
+        self.source.set_connection_caps(settings.connection_caps());
         settings
     }
 

@@ -271,10 +271,8 @@ impl Ranged<'_> {
         let url = self.place.at(revision, &self.place.path).served_at().ok()?;
         *request.uri_mut() = url[Position::BeforePath..].parse().ok()?;
         let got = sparse::read(shared, &self.site.origin, &request, &range, length).await?;
-        let of_hub = got
-            .first_redirect
-            .as_deref()
-            .unwrap_or_else(|| got.answer.headers());
+        let of_hub = got.redirects.first();
+        let of_hub = of_hub.map_or_else(|| got.answer.headers(), |(_, headers)| headers);
         if !is_fresh && of_hub.get(COMMIT)? != file.revision.as_str() {
             return None;
         }

@@ -1,9 +1,9 @@
 //! Blob GETs: the registry authorizes the client, and the node supplies the bytes.
 //!
-//! The proxy sends a GET for one byte of the same path, with the client's headers. It requires a 200 or 206 that states
-//! the length of the node's copy. It follows redirects without the credential, so a login page does not authorize. If a
-//! response neither authorizes nor refuses, the proxy forwards it unchanged. A 416 authorizes only the empty blob, which
-//! the proxy makes itself.
+//! The proxy sends a GET for one byte of the same path, with the client's headers. If no host has the blob, that request
+//! is the node's first read too, and asks for more. The proxy requires a 200 or 206 that states the length of the node's
+//! copy. It follows redirects without the credential, so a login page does not authorize. If a response neither authorizes
+//! nor refuses, the proxy forwards it unchanged. A 416 authorizes only the empty blob, which the proxy makes itself.
 //!
 //! The proxy caches an authorization for as long as the node does. It applies only to requests with the same
 //! credential, unknown headers, origin, path and query. The proxy relays a request with a header that may rewrite it,
@@ -20,12 +20,13 @@ use dfnode_content::registry::question::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
 use dfnode_content::upstream::{body, head, set, url_of};
 use dfnode_http::{Body, Wait};
-use dfnode_node::get::{GetRequest, SourcePolicy};
-use dfnode_tracker::{Layout, MIN_BLOCK_BYTES};
+use dfnode_node::get::{Claim, Fetch, GetRequest, SourcePolicy};
+use dfnode_tracker::{Layout, MIN_BLOCK_BYTES, TaskId};
 use hyper::header::{
     ACCEPT, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, LOCATION, USER_AGENT,
 };
 use hyper::{Request, Response};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -33,6 +34,7 @@ use crate::bypass::{Bypass, check_for_content};
 use crate::origin::Origin;
 use crate::serve::download::{Whole, open_within, part};
 use crate::serve::failover::Validator;
+use crate::serve::first_request::is_like_a_probe;
 use crate::serve::range::RequestedRange;
 use crate::serve::{checked_blob, multipart, relay, sparse};
 use crate::shared::ProxyContext;
@@ -51,6 +53,8 @@ pub(crate) struct Blob {
     get: GetRequest,
     digest: String,
     authorization: Key,
+    /// The lease for the first read, with the response to the authorization.
+    claim: Mutex<Option<Claim>>,
     /// How long the authorization took.
     delay: Duration,
     pub(crate) length: u64,
@@ -74,11 +78,18 @@ pub(crate) async fn serve(
     let target = request.uri().path_and_query();
     let target = target.map_or("", |target| target.as_str());
     let authorization = shared.authorization_of(origin, request);
+    let mut get = GetRequest::new(url);
+    get.headers = for_source(headers);
+    get.content = path
+        .digest()
+        .map(|digest| path.content(digest, &get.url, headers));
     let asked = Instant::now();
-    let verdict = authorize::check(&shared.registries, origin, request, path, authorization);
-    let (length, source) = match Box::pin(verdict).await {
-        Verdict::Allowed { length } => (length, SourcePolicy::Auto),
-        Verdict::Noted { length } => (length, SourcePolicy::Never),
+    let claim = Box::pin(claim(shared, origin, (request, path), &get)).await;
+    let with_claim = (authorization, claim.as_ref());
+    let verdict = authorize::check(&shared.registries, origin, request, path, with_claim);
+    let (length, source, claim) = match Box::pin(verdict).await {
+        Verdict::Allowed { length } => (length, SourcePolicy::Auto, claim),
+        Verdict::Noted { length } => (length, SourcePolicy::Never, None),
         Verdict::Denied(answer) => {
             shared.stats.refusals.add(1);
             return Ok(*answer);
@@ -86,11 +97,7 @@ pub(crate) async fn serve(
         Verdict::Failed(error) => return Ok(relay::failure(shared, &error)),
         Verdict::Unclear => return Err(Bypass::Response),
     };
-    let mut get = GetRequest::new(url);
-    (get.headers, get.source) = (for_source(headers), source);
-    get.content = path
-        .digest()
-        .map(|digest| path.content(digest, &get.url, headers));
+    get.source = source;
     if get.content.is_none() {
         // Engines differ in `Accept`, which is part of a URL's task.
         get.headers.retain(|(name, _)| ACCEPT != name.as_str());
@@ -106,6 +113,7 @@ pub(crate) async fn serve(
         get,
         digest: path.reference.to_owned(),
         authorization,
+        claim: Mutex::new(claim),
         delay: asked.elapsed(),
         length,
     };
@@ -137,6 +145,31 @@ pub(crate) async fn serve(
     Ok(answer)
 }
 
+/// Asks for the first read of a blob that no host has, so that its authorization can bring its beginning too.
+///
+/// That costs a round trip to the coordinator, so a repository whose last claim has failed gets none for a while.
+async fn claim(
+    shared: &ProxyContext,
+    origin: &Origin,
+    (request, path): (&Request<()>, ContentPath<'_>),
+    get: &GetRequest,
+) -> Option<Claim> {
+    let repository = (origin.clone(), path.repository.to_owned());
+    let (task, store) = (
+        TaskId::of_digest(&path.digest()?),
+        shared.node.hooks().store()?,
+    );
+    let is_fit = !store.has_any(task) && is_like_a_probe(request.headers(), get);
+    if !is_fit || path.is_empty_blob() || shared.unclaimed.has(&repository) {
+        return None;
+    }
+    let claim = shared.node.claim(get.clone().into()).await;
+    if claim.is_none() {
+        shared.unclaimed.insert(repository, ());
+    }
+    claim
+}
+
 /// Whether the client asks only to learn `Location`, from which it then reads ranges without its login.
 fn wants_location(headers: &HeaderMap) -> bool {
     let agent = headers.get(USER_AGENT);
@@ -165,9 +198,10 @@ impl Blob {
         } else {
             LATE_HEAD_DELAY
         };
+        let claim = self.claim.lock().take();
         let started = open_within(
             shared,
-            self.get.clone().into(),
+            Fetch::from(self.get.clone()).with_claim(claim),
             wanted,
             patience,
             self.delay,

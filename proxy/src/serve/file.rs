@@ -17,7 +17,7 @@ use dfnode_content::registry::authorize::holds_for_any_range;
 use dfnode_content::registry::question;
 use dfnode_content::upstream::credential::{for_source, is_plain};
 use dfnode_content::upstream::{UpstreamError, head, url_of};
-use dfnode_http::{Body, ResponseClass, Wait, classify};
+use dfnode_http::{Body, ResponseClass, Wait, classify, copy};
 use dfnode_node::get::{ByteStream, Fetch, GetRequest, NO_VALIDATOR, SourcePolicy};
 use dfnode_node::source::{held, is_credentialed, named_version, validated_version, varies};
 use dfnode_source::{is_for_one_user, is_from_own_url};
@@ -97,7 +97,7 @@ pub(crate) async fn serve_or_redirect(
     let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
-    if ranges == Ranges::MayPass {
+    if ranges == Ranges::MayPass && !shared.without_ranges.has(&name_of(&get.url)) {
         sparse::check(shared, wanted, || get.clone().into()).await?;
     }
     let wanted = wanted.without_suffix(None).ok_or(Bypass::Range)?;
@@ -241,13 +241,30 @@ async fn after_silence(
 
 /// Relays the `original` request for a sparse range. If the source is down, the cluster's version of a public file stands
 /// in, as for a shared range. Its holder may be one that the coordinator does not know.
+///
+/// A server that ignores ranges would send all of the file for each, so the cache serves them instead.
 pub(crate) async fn relay_sparse(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: &Request<()>,
     original: Request<Body>,
 ) -> Response<Body> {
+    let again = copy(&original);
     let relaying = relay::relay(shared, origin, original, Bypass::Sparse);
+    let relaying = async {
+        let answer = relaying.await;
+        let is_shareable = can_be_shared(&answer, RequestedRange::From(0, None));
+        let url = url_of(origin, request);
+        let Some(url) = url.filter(|_| is_shareable && answer.status() == StatusCode::OK) else {
+            return answer;
+        };
+        drop(answer);
+        shared.without_ranges.insert(name_of(&url), ());
+        match Box::pin(serve(shared, origin, request)).await {
+            Ok(answer) => answer,
+            Err(why) => Box::pin(relay::relay(shared, origin, again, why)).await,
+        }
+    };
     let url = url_of(origin, request).filter(|url| !has_login(url, request.headers()));
     let Some((url, wanted)) = url.zip(RequestedRange::of(request.headers())) else {
         return relaying.await;

@@ -4,10 +4,12 @@
 //! asks for one byte.
 
 use dfnode_content::registry::question;
-use dfnode_content::upstream::{UpstreamError, set};
+use dfnode_content::upstream::redirect::{FinalResponse, in_turn};
+use dfnode_content::upstream::{UpstreamError, head, set};
 use dfnode_http::{Body, copy};
 use dfnode_node::get::{Claim, GetRequest, HeaderRole};
 use dfnode_node::source::settles_in;
+use dfnode_source::Urgency;
 use dfnode_tracker::MAX_SMALL_FILE_BYTES;
 use hyper::header::{ACCEPT_ENCODING, HOST, HeaderMap, HeaderValue, RANGE};
 use hyper::{Request, Response, StatusCode};
@@ -60,14 +62,20 @@ impl FirstRequest {
         claim: Option<Claim>,
     ) -> Self {
         let last = claim.as_ref().map_or(0, |_| MAX_SMALL_FILE_BYTES - 1);
-        let mut question = copy(request);
+        let mut question = head(request);
         let headers = question.headers_mut();
         headers.remove(HOST);
         set(headers, RANGE, format!("bytes=0-{last}"));
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         shared.stats.authorisations.add(1);
         let asked = Instant::now();
-        let answer = shared.client.send_in_time(origin, question).await;
+        let (client, urgency) = (&shared.client, Urgency::Question);
+        let send = || async {
+            let answer = client.send_in_time(origin, copy(&question)).await;
+            answer.map(FinalResponse::first)
+        };
+        let answer = in_turn(client, origin, (&question, urgency), send).await;
+        let answer = answer.map(|last| last.answer);
         let has_content = matches!(&answer, Ok(answer) if answer.status().is_success());
         Self {
             asked,
@@ -79,7 +87,7 @@ impl FirstRequest {
 
 /// Whether the client wants the whole file, and the node knows of every header that may select or unlock content.
 /// Otherwise the cache would give this client's response to callers that the source treats differently.
-fn is_like_a_probe(headers: &HeaderMap, get: &GetRequest) -> bool {
+pub(super) fn is_like_a_probe(headers: &HeaderMap, get: &GetRequest) -> bool {
     let is_kept = |name: &str, value: &HeaderValue| {
         let mut kept = get.headers.iter();
         kept.any(|(kept, text)| kept == name && value == text)

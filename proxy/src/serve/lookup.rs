@@ -40,8 +40,9 @@ pub(crate) async fn serve(
         let answered = shared.client.send(origin, again, None).await;
         answered.map(FinalResponse::first)
     };
-    let asking = question::insist(insists.then(question::busy_deadline), send);
-    let answered = match Box::pin(outage::ask(&shared.registries, origin, request, asking)).await {
+    let deadline = insists.then(question::busy_deadline);
+    let asking = question::ask(&shared.registries, origin, request, deadline, send);
+    let answered = match Box::pin(asking).await {
         Asked::Registry(answered) => (*answered).map(|last| last.answer),
         Asked::Notes(content) => return outage::head_of(&content),
     };

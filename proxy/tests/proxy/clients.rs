@@ -71,7 +71,8 @@ async fn a_half_closed_client_gets_its_response() {
             assert!(read.is_ok() && response.ends_with(&bytes), "{request}");
         }
     }
-    assert!(registry.counts().node_bytes.load(SeqCst) > 0);
+    // The shared blob has left the registry only once.
+    assert!(registry.counts().blob_bytes.load(SeqCst) < 4 * bytes.len() as u64);
 }
 
 /// Starts a server that sends `response` after a request's head, and closes. Returns its URL and the heads.

@@ -15,6 +15,7 @@ mod mirrors;
 mod outages;
 mod packages;
 mod passing;
+mod polite;
 mod pulls;
 mod ranges;
 mod registry;

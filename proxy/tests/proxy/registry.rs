@@ -409,8 +409,10 @@ async fn answer(shared: &Arc<Shared>, mut request: Request<Incoming>) -> Respons
     }
     hesitate(&kind, &path).await;
     match kind.to_nodes {
-        _ if !is_of_node(&request) => {}
         ToNodes::AsToAll => {}
+        // The node must make its first read itself.
+        _ if is_first_read(&request) => return text(StatusCode::RANGE_NOT_SATISFIABLE, ""),
+        _ if !is_of_node(&request) => {}
         ToNodes::Silent => shared.resumed.cancelled().await,
         ToNodes::SilentAndOther => {
             shared.resumed.cancelled().await;
@@ -488,6 +490,12 @@ fn is_of_node(request: &Request<Incoming>) -> bool {
     agent.is_some_and(|agent| agent.as_bytes().starts_with(b"dfnode/"))
 }
 
+/// Whether a lone host's proxy makes the first read of a blob with its check.
+fn is_first_read(request: &Request<Incoming>) -> bool {
+    let range = request.headers().get("range");
+    !is_of_node(request) && range.is_some_and(|it| it == "bytes=0-")
+}
+
 /// Repository, kind and reference of a path.
 fn split(path: &str) -> Option<(&str, &str, &str)> {
     let rest = path.strip_prefix("/v2/")?;
@@ -534,7 +542,7 @@ fn blob(
         .headers()
         .get(RANGE)
         .map(|range| range.to_str().unwrap());
-    if range == Some("bytes=0-0") {
+    if range == Some("bytes=0-0") || is_first_read(request) {
         counts.access_checks.fetch_add(1, Ordering::SeqCst);
     }
     if range.is_some() && kind.refuses_parts {

@@ -24,6 +24,7 @@ mod offers;
 mod outages;
 mod packs;
 mod pins;
+mod polite;
 mod preheat;
 mod problems;
 mod ranges;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_source::FirstResponse;
+use dfnode_source::{FirstResponse, PROBE_BYTES};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -12,6 +12,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub struct Claim {
     lease: u64,
     began: Instant,
+    /// Whether the cluster has no other host.
+    is_alone: bool,
     response: FirstResponse,
     ended: CancellationToken,
     _ends_on_drop: Arc<DropGuard>,
@@ -27,11 +29,12 @@ impl Eq for Claim {}
 
 impl Claim {
     /// Returns a claim, and a token that is cancelled when it ends.
-    pub(crate) fn new(lease: u64, began: Instant) -> (Self, CancellationToken) {
+    pub(crate) fn new(lease: u64, began: Instant, is_alone: bool) -> (Self, CancellationToken) {
         let ended = CancellationToken::new();
         let claim = Self {
             lease,
             began,
+            is_alone,
             response: FirstResponse::default(),
             ended: ended.clone(),
             _ends_on_drop: Arc::new(ended.clone().drop_guard()),
@@ -48,6 +51,15 @@ impl Claim {
     /// The place for the caller's response. Without one, the node makes the request.
     pub const fn response(&self) -> &FirstResponse {
         &self.response
+    }
+
+    /// The `Range` with which the node would make the first read of content that is named by its digest.
+    #[doc(hidden)]
+    pub fn range(&self) -> String {
+        if self.is_alone {
+            return "bytes=0-".to_owned();
+        }
+        format!("bytes=0-{}", PROBE_BYTES - 1)
     }
 
     /// When the caller arrived. The version rule needs this time.

@@ -229,7 +229,7 @@ impl ImageReader {
             // A remembered authorization would not show that the token has expired.
             let key = registries.authorizations.key(credential, origin, &target);
             registries.authorizations.remove(key);
-            let verdict = authorize::check(registries, origin, &request, path, key);
+            let verdict = authorize::check(registries, origin, &request, path, (key, None));
             let (source, length) = match verdict.await {
                 Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
                 Verdict::Noted { .. } => (SourcePolicy::Never, None),

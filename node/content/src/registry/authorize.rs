@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{AUTHORIZATION_TTL, Body, ResponseClass, classify, copy, drain};
+use dfnode_http::{AUTHORIZATION_TTL, Body, HttpError, ResponseClass, classify, copy, drain};
+use dfnode_node::get::Claim;
+use dfnode_node::source::{Held, held};
 use dfnode_tracker::TaskId;
 use hyper::header::RANGE;
 use hyper::{Request, Response, StatusCode};
@@ -12,11 +14,12 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::authorization_cache::Key;
-use super::outage::{self, Asked, HasAlternative, WasAuthorized};
+use super::outage::{Asked, HasAlternative, WasAuthorized};
 use super::patience::Came;
+use super::question::Answered;
 use super::{ContentPath, Registries, question, witness};
 use crate::upstream::redirect::{self, FinalResponse};
-use crate::upstream::{Event, UpstreamError, is_unavailable, strip, url_of};
+use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, url_of};
 
 /// Pulls that begin within this time share one check.
 const TOGETHER: Duration = Duration::from_millis(500);
@@ -43,14 +46,15 @@ pub enum Verdict {
 
 /// Authorizes a request from the cache or with the registry. Checks for the same key take turns.
 ///
-/// Redirects are followed, because they may lead to either the blob or a login page.
+/// Redirects are followed, because they may lead to either the blob or a login page. With a `claim`, the check asks for the
+/// blob's beginning instead of one byte, and leaves the response to the node.
 #[dfnode_base::compiled_once]
 pub async fn check(
     registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
-    key: Key,
+    (key, claim): (Key, Option<&Claim>),
 ) -> Verdict {
     let max_age = max_age(registries, origin, request, path);
     if let Some(length) = registries.authorizations.fresh(key, max_age) {
@@ -70,14 +74,15 @@ pub async fn check(
     let known = registries.authorizations.known(key);
     let insists = known.is_none() && request.extensions().get::<HasAlternative>().is_none();
     let question = question::about(request, path);
-    let send = || redirect::follow(&registries.client, origin, copy(&question), true);
-    let asking = question::insist(insists.then_some(deadline), send);
     let mut marked = request.clone();
     marked.extensions_mut().get_or_insert(came);
     if known.is_some() {
         marked.extensions_mut().insert(WasAuthorized);
     }
-    let answered = match Box::pin(outage::ask(registries, origin, &marked, asking)).await {
+    let deadline = insists.then_some(deadline);
+    let send = || send(&registries.client, origin, (&question, path), claim);
+    let asking = question::ask(registries, origin, &marked, deadline, send);
+    let answered = match Box::pin(asking).await {
         Asked::Registry(answered) => *answered,
         Asked::Notes(content) => {
             return Verdict::Noted {
@@ -96,7 +101,12 @@ pub async fn check(
             let length = content.length;
             registries.authorizations.add(key, length);
             witness::saw(registries, origin, request, Some(content));
-            drain(last.answer).await;
+            let held = held(last.answer.status(), last.answer.headers());
+            let has_one_byte = length > 1 && matches!(held, Held::Part { last: 0, .. });
+            match claim.filter(|_| !has_one_byte) {
+                Some(claim) => claim.response().put_redirected(last.answer, last.redirects),
+                None => drain(last.answer).await,
+            }
             Verdict::Allowed { length }
         }
         (Err(error), Some(length)) => {
@@ -107,6 +117,33 @@ pub async fn check(
         (Err(UpstreamError::Silent(_)), None) => Verdict::Unclear,
         (Err(error), None) => Verdict::Failed(error),
     }
+}
+
+/// Sends the `question` for one byte, unless a request for the range of the `claim` gets a response that holds for it too.
+async fn send(
+    client: &Client,
+    origin: &Origin,
+    (question, path): (&Request<()>, ContentPath<'_>),
+    claim: Option<&Claim>,
+) -> Answered {
+    if let Some(claim) = claim {
+        let mut first_read = copy(question);
+        set(first_read.headers_mut(), RANGE, claim.range());
+        let answered = redirect::follow(client, origin, first_read, true).await;
+        let is_conclusive = match &answered {
+            Ok(last) => {
+                question::granted(&last.answer, path).is_some()
+                    || holds_for_any_range(&last.answer)
+                    || last.leads_to_outage
+                    || last.answer.status() == StatusCode::SERVICE_UNAVAILABLE
+            }
+            Err(error) => !matches!(error, UpstreamError::Http(HttpError::Broken { .. })),
+        };
+        if is_conclusive {
+            return answered;
+        }
+    }
+    redirect::follow(client, origin, copy(question), true).await
 }
 
 /// How old an authorization may be. It includes the blob's length, which the registry may have given wrongly. So a pull
@@ -146,7 +183,7 @@ pub fn holds_for_any_range(answer: &Response<Body>) -> bool {
 fn refuse(registries: &Registries, key: Key, mut last: FinalResponse) -> Verdict {
     registries.authorizations.remove(key);
     // The client must see redirects itself. Other statuses may apply only to the one-byte range.
-    if last.was_redirected || !holds_for_any_range(&last.answer) {
+    if last.was_redirected() || !holds_for_any_range(&last.answer) {
         return Verdict::Unclear;
     }
     strip(last.answer.headers_mut());

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ContentPath;
-use super::pending::Ticket;
+use super::pending::Count;
 use crate::image::DOCKER_HUB;
 use crate::image::manifest::Manifest;
 use crate::upstream::Recent;
@@ -170,7 +170,7 @@ pub(crate) struct Sighting {
     /// How often the node's own question about it has been repeated.
     pub(crate) retries: usize,
     /// Lets a look-up wait for the note of content that was given.
-    pub(crate) ticket: Option<Arc<Ticket>>,
+    pub(crate) pending_note: Option<Arc<Count>>,
 }
 
 impl Sighting {
@@ -379,7 +379,7 @@ mod tests {
                     had_login: false,
                     is_for_all: false,
                     retries: 0,
-                    ticket: None,
+                    pending_note: None,
                     given: None,
                     is_denied: false,
                     at: Instant::now(),

@@ -57,20 +57,20 @@ pub async fn fetch(
     let question = question::about(request, path);
     registries.client.report(Event::AuthorizationCheck);
     let insists = request.extensions().get::<HasAlternative>().is_none();
-    let send = || redirect::send(&registries.client, origin, copy(&question));
-    let asking = question::insist(insists.then(question::busy_deadline), send);
+    let deadline = insists.then(question::busy_deadline);
+    let send = || redirect::follow(&registries.client, origin, copy(&question), false);
+    let asking = question::ask(registries, origin, request, deadline, send);
     let asked = Instant::now();
-    let (mut answer, source) =
-        match Box::pin(outage::ask(registries, origin, request, asking)).await {
-            Asked::Notes(content) => (outage::head_of(&content), SourcePolicy::Never),
-            Asked::Registry(answered) => match *answered {
-                Ok(last) => (last.answer, SourcePolicy::Auto),
-                Err(error) if error.is_unreachable() || error.is_untrusted() => {
-                    return Err(ManifestError::Unreachable(error));
-                }
-                Err(_) => return Err(ManifestError::Unclear),
-            },
-        };
+    let (mut answer, source) = match Box::pin(asking).await {
+        Asked::Notes(content) => (outage::head_of(&content), SourcePolicy::Never),
+        Asked::Registry(answered) => match *answered {
+            Ok(last) => (last.answer, SourcePolicy::Auto),
+            Err(error) if error.is_unreachable() || error.is_untrusted() => {
+                return Err(ManifestError::Unreachable(error));
+            }
+            Err(_) => return Err(ManifestError::Unclear),
+        },
+    };
     let class = classify(answer.status(), answer.headers());
     if class.is_refusal() || class.is_outage() {
         // Only the response to a GET has the registry's words.

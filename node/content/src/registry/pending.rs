@@ -19,22 +19,22 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 /// A registry and the name of a note.
 type Name = (Origin, String);
 
-/// Counts the names for which a [`Ticket`] exists.
+/// Counts the names for which a [`Count`] exists.
 #[derive(Debug, Default)]
 struct Counts(watch::Sender<BTreeMap<Name, usize>>);
 
 impl Counts {
-    fn add(self: &Arc<Self>, name: Name) -> Ticket {
+    fn add(self: &Arc<Self>, name: Name) -> Count {
         self.0
             .send_modify(|counts| *counts.entry(name.clone()).or_default() += 1);
-        Ticket(Arc::clone(self), name)
+        Count(Arc::clone(self), name)
     }
 }
 
 /// Keeps a name counted until it is dropped.
-pub(crate) struct Ticket(Arc<Counts>, Name);
+pub(crate) struct Count(Arc<Counts>, Name);
 
-impl Drop for Ticket {
+impl Drop for Count {
     fn drop(&mut self) {
         let Self(counts, name) = self;
         counts.0.send_modify(|counts| match counts.get_mut(name) {
@@ -59,7 +59,7 @@ pub(crate) struct PendingNotes {
 
 impl PendingNotes {
     /// Counts a note as pending.
-    pub(crate) fn add(&self, origin: &Origin, name: &str) -> Ticket {
+    pub(crate) fn add(&self, origin: &Origin, name: &str) -> Count {
         self.queued.add((origin.clone(), name.to_owned()))
     }
 
@@ -99,10 +99,10 @@ mod tests {
             (&own, "a tag", false),
             (&other, "blob", false),
         ] {
-            let ticket = pending.add(&own, "blob");
+            let pending_note = pending.add(&own, "blob");
             let writing = async {
                 let was_hurried = timeout(MAX_WAIT / 2, pending.wanted(&own)).await.is_ok();
-                drop(ticket);
+                drop(pending_note);
                 was_hurried
             };
             let began = Instant::now();

@@ -47,7 +47,7 @@ pub(super) async fn ask(
     }
     let send = |question: Request<()>| async move {
         let last = redirect::send(client, origin, copy(&question)).await?;
-        was_redirected.store(last.was_redirected, Ordering::Relaxed);
+        was_redirected.store(last.was_redirected(), Ordering::Relaxed);
         Ok(last.answer)
     };
     let Ok(answer) = anonymous::send(client, origin, &question, send).await else {

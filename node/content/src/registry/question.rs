@@ -1,6 +1,7 @@
 //! The requests that learn whether a registry gives a manifest or blob, without fetching it.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use dfnode_http::origin::Origin;
 use dfnode_http::{Body, HttpError, drain};
 use dfnode_node::ambient;
 use dfnode_node::source::{Held, held};
+use dfnode_source::Urgency;
 use dfnode_source::hubs::is_plain_404;
 use hyper::header::{
     ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RANGE, RETRY_AFTER,
@@ -17,9 +19,10 @@ use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ContentPath;
 use super::images::Content;
-use crate::upstream::redirect::FinalResponse;
+use super::outage::{self, Asked};
+use super::{ContentPath, Registries};
+use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
 /// The header in which a registry names a digest.
@@ -31,6 +34,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(330), Duration::from
 const MAX_RETRIES: usize = 2;
 /// How long a registry's `Retry-After` is waited out in all. containerd gives up on a response after 30 s.
 const MAX_BUSY_TIME: Duration = Duration::from_secs(20);
+/// A quota is waited for until this long after the registry has served this host, with these pauses.
+const QUOTA_TIME: Duration = Duration::from_secs(6);
+const QUOTA_PAUSE: Duration = Duration::from_secs(1);
 /// A random time of this range is added to a `Retry-After`, so that hosts do not come back together.
 const JITTER_MS: Range<u64> = 100..600;
 
@@ -120,6 +126,54 @@ pub fn length_of(answer: &Response<Body>) -> Option<u64> {
     held.total().filter(|_| begins)
 }
 
+/// Has `attempt` ask the registry the question that stands for a client's `request`, unless the cluster has to stand in.
+///
+/// The node's own questions count towards a quota. If a registry that has just served this host names no end of its
+/// refusal, and the cluster cannot help, the quota may renew soon, and is therefore waited for.
+pub async fn ask<F: Future<Output = Answered>>(
+    registries: &Arc<Registries>,
+    origin: &Origin,
+    request: &Request<()>,
+    deadline: Option<Instant>,
+    attempt: impl Fn() -> F,
+) -> Asked {
+    let client = &registries.client;
+    let urgency = deadline.map_or(Urgency::Prompt, |_| Urgency::Question);
+    let send = || redirect::in_turn(client, origin, (request, urgency), &attempt);
+    let asked = Box::pin(outage::ask(
+        registries,
+        origin,
+        request,
+        insist(deadline, send),
+    ))
+    .await;
+    let is_over_quota = |answered: &Answered| {
+        answered.as_ref().is_ok_and(|last| {
+            last.answer.status() == StatusCode::TOO_MANY_REQUESTS
+                && retry_after(&last.answer).is_none()
+        })
+    };
+    let gate = redirect::gate(client, origin, (request, urgency));
+    let may_renew = || {
+        gate.as_ref()
+            .is_some_and(|it| it.has_served_within(QUOTA_TIME))
+            && deadline.is_some_and(|end| Instant::now() < end)
+    };
+    if !matches!(&asked, Asked::Registry(answered) if is_over_quota(answered)) || !may_renew() {
+        return asked;
+    }
+    let waiting = async {
+        loop {
+            sleep(QUOTA_PAUSE).await;
+            let answered = send().await;
+            if !is_over_quota(&answered) || !may_renew() {
+                break answered;
+            }
+        }
+    };
+    Box::pin(outage::ask(registries, origin, request, waiting)).await
+}
+
 /// Until when a client that comes now may wait for a busy registry.
 pub fn busy_deadline() -> Instant {
     Instant::now() + MAX_BUSY_TIME
@@ -127,7 +181,7 @@ pub fn busy_deadline() -> Instant {
 
 /// Runs `ask` again after a passing failure, and waits for a busy registry, because the cluster may have the content.
 /// Without a `deadline` it asks once.
-pub async fn insist<F: Future<Output = Answered>>(
+async fn insist<F: Future<Output = Answered>>(
     deadline: Option<Instant>,
     ask: impl Fn() -> F,
 ) -> Answered {

@@ -97,9 +97,9 @@ fn queue(
     let agent = HeaderValue::from_static(agent);
     request.headers_mut().insert(USER_AGENT, agent);
     let pending = &Catalogue::of(&registries.client.node).pending;
-    let ticket = given.as_ref().map(|_| pending.add(origin, &place.name));
+    let pending_note = given.as_ref().map(|_| pending.add(origin, &place.name));
     let sighting = Sighting {
-        ticket: ticket.map(Arc::new),
+        pending_note: pending_note.map(Arc::new),
         place,
         request,
         had_login,
@@ -118,7 +118,7 @@ fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: Sighting) 
         info!(registry = %origin.authority, path = sighting.request.uri().path(), "the registry has not said whether this is public, which matters during an outage");
         return;
     };
-    sighting.ticket = None;
+    sighting.pending_note = None;
     let (own, origin) = (Arc::clone(registries), origin.clone());
     registries.client.spawn(Box::pin(async move {
         sleep(pause).await;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin};
 use dfnode_http::{
-    Allowlist, Body, CONNECT_LIMIT, DialConfig, Dialer, HostPattern, TlsTrust, TrustError,
+    Allowlist, Body, CONNECT_LIMIT, DialConfig, Dialer, HostPattern, HttpClient, TlsTrust,
+    TrustError,
 };
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
@@ -104,8 +105,14 @@ impl Client {
         if let Some(allowlist) = &allowlist {
             dialer = dialer.confined_to(Arc::clone(allowlist));
         }
+        // A read then goes on over the connection that has authorized it, without a handshake or a slow start.
+        let of_reads = node.sources().source().client_trusting(&config.cacert);
+        let client = match of_reads.filter(|_| allowlist.is_none()) {
+            Some(client) => client.sharing_pool(Arc::new(dialer), trust),
+            None => HttpClient::new(Arc::new(dialer), trust),
+        };
         Ok(Self {
-            connections: Connections::new(Arc::new(dialer), trust),
+            connections: Connections::new(client),
             hosts: Hosts::new(&config.registries),
             tokens: Tokens::default(),
             tasks: TaskTracker::new(),

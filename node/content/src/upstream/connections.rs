@@ -1,11 +1,10 @@
 //! The connections to upstreams, and how they fail.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin, Scheme};
 use dfnode_http::{Body, Http2Link, Lapse, Wait, classify};
-use dfnode_node::outbound::{DialError, Dialer, HttpClient, HttpError, Stream, TlsTrust};
+use dfnode_node::outbound::{DialError, HttpClient, HttpError, Stream};
 use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 
@@ -113,10 +112,8 @@ pub struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(dialer: Arc<Dialer>, trust: TlsTrust) -> Self {
-        Self {
-            client: HttpClient::new(dialer, trust),
-        }
+    pub(crate) const fn new(client: HttpClient) -> Self {
+        Self { client }
     }
 
     /// Checks that its callers may reach `origin`. Every connection is checked again.

@@ -1,23 +1,25 @@
 //! Sends a request on a client's behalf and follows its redirects.
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, RedirectChain, RedirectPolicy, Wait, copy};
-use hyper::header::{HOST, HeaderMap};
+use dfnode_http::{Body, HttpError, RedirectChain, RedirectPolicy, Wait, copy};
+use dfnode_source::{Gate, RedirectHead, Reply, Responder, Urgency};
+use hyper::header::HOST;
 use hyper::{Request, Response, Uri};
 use tokio::select;
 use tracing::debug;
 use url::{Position, Url};
 
-use super::{Client, UpstreamError};
+use super::credential::for_source;
+use super::{Client, UpstreamError, url_of};
 
 /// The end of a redirect chain.
 pub struct FinalResponse {
     /// The last response. It is a redirect if that could not be followed.
     pub answer: Response<Body>,
-    /// Whether a redirect was followed.
-    pub was_redirected: bool,
-    /// The headers of the first redirect that was followed.
-    pub first_redirect: Option<Box<HeaderMap>>,
+    /// The heads of the redirects that were followed.
+    pub redirects: Vec<RedirectHead>,
+    /// Who has given the response.
+    responder: Responder,
     /// Whether it is a redirect to a host that is down.
     pub(crate) leads_to_outage: bool,
 }
@@ -27,10 +29,15 @@ impl FinalResponse {
     pub const fn first(answer: Response<Body>) -> Self {
         Self {
             answer,
-            was_redirected: false,
-            first_redirect: None,
+            redirects: Vec::new(),
+            responder: Responder::Origin,
             leads_to_outage: false,
         }
+    }
+
+    /// Whether a redirect was followed.
+    pub const fn was_redirected(&self) -> bool {
+        !self.redirects.is_empty()
     }
 }
 
@@ -41,7 +48,41 @@ pub async fn send(
     origin: &Origin,
     request: Request<Body>,
 ) -> Result<FinalResponse, UpstreamError> {
-    follow(client, origin, request, false).await
+    let request = request.map(drop);
+    let sending = || follow(client, origin, copy(&request), false);
+    in_turn(client, origin, (&request, Urgency::Prompt), sending).await
+}
+
+/// Runs `send` when the controller of the request's server allows it, and again after a refusal that need not count.
+pub async fn in_turn<F: Future<Output = Result<FinalResponse, UpstreamError>>>(
+    client: &Client,
+    origin: &Origin,
+    (request, urgency): (&Request<()>, Urgency),
+    send: impl Fn() -> F,
+) -> Result<FinalResponse, UpstreamError> {
+    let invalid = || UpstreamError::Broken("the path is invalid".to_owned());
+    let gate = gate(client, origin, (request, urgency)).ok_or_else(invalid)?;
+    let outcome = gate.send(|| Box::pin(send()), reply_of).await;
+    outcome.unwrap_or_else(|| Err(UpstreamError::Busy(origin.authority.to_string())))
+}
+
+/// The way of `request` to its server.
+pub(crate) fn gate(
+    client: &Client,
+    origin: &Origin,
+    (request, urgency): (&Request<()>, Urgency),
+) -> Option<Gate> {
+    let url = url_of(origin, request).or_else(|| origin.url("/"))?;
+    let source = client.node.sources().source();
+    Some(source.gate(&url, &for_source(request.headers()), urgency))
+}
+
+fn reply_of(sent: &mut Result<FinalResponse, UpstreamError>) -> Reply<'_> {
+    match sent {
+        Ok(last) => Reply::Response(&mut last.answer, last.responder),
+        Err(UpstreamError::Http(HttpError::Broken { .. })) => Reply::Disconnected,
+        Err(_) => Reply::Failed,
+    }
 }
 
 /// Like [`send`]. With `stops_at_silence`, a redirect to a silent host is the last response, which a client can follow.
@@ -74,9 +115,10 @@ pub(crate) async fn follow(
         match answered {
             Ok(answer) => {
                 let (redirect, _) = std::mem::replace(&mut last.answer, answer).into_parts();
-                last.first_redirect
-                    .get_or_insert_with(|| Box::new(redirect.headers));
-                last.was_redirected = true;
+                last.redirects.push((redirect.status, redirect.headers));
+                if chain.has_left_origin() {
+                    last.responder = Responder::RedirectTarget;
+                }
             }
             Err(error) => {
                 debug!(host = %origin.authority, %error, "cannot follow a redirect");

@@ -189,6 +189,11 @@ impl Read<'_> {
         first: ParsedResponse,
         parents: Option<&Parents>,
     ) -> Result<Option<u64>, ReadError> {
+        // The caller of such content asks as the probe itself would.
+        if self.context.request.content.is_some() && parents.is_none() {
+            let end = self.request.probe.end;
+            return Box::pin(self.take_probe(first, end)).await.map(Some);
+        }
         if first.held.total() == Some(MAX_SMALL_FILE_BYTES)
             && self.may_be_cut(MAX_SMALL_FILE_BYTES).await
         {
@@ -255,11 +260,14 @@ impl Read<'_> {
         if have < total && !names_version(&answer.head) {
             return self.read_overlapping(answer, have, total).await;
         }
-        if have <= PROBE_BYTES {
+        if have < PROBE_BYTES || total == PROBE_BYTES {
             return self.begin(answer, have).await;
         }
         let (head, host) = ((answer.head.clone(), answer.varies), answer.host.clone());
         let Some(open) = OpenResponse::new(head, host, answer.response.body_mut(), have) else {
+            if have == PROBE_BYTES {
+                return self.begin(answer, have).await;
+            }
             answer.head.ranges = false;
             return self.whole(answer).await;
         };

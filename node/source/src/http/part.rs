@@ -1,12 +1,13 @@
 //! A range of a version that is known, from whichever server behind the URL still has it.
 
 use std::ops::Range;
+use std::pin::pin;
 use std::time::Duration;
 
 use dfnode_http::drain;
 use dfnode_tracker::{Meta, SourceFailure, Validators};
 use hyper::header::{self, HeaderMap};
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tracing::debug;
 
 use super::{ParsedResponse, Read, headers, range_header};
@@ -14,7 +15,7 @@ use crate::body::{ReadError, Window};
 use crate::failure::final_;
 use crate::held::Held;
 use crate::hints::Strategy;
-use crate::parts::{Flow, Role};
+use crate::parts::Role;
 use crate::redact::host_of;
 use crate::response::Response;
 use crate::send::Target;
@@ -24,13 +25,10 @@ use crate::version_match::{Fit, Mismatches};
 const MAX_MISMATCHES: usize = 5;
 /// How many of those attempts are conditional. A failed condition transfers no body.
 const MAX_FAILED_CONDITIONS: usize = 3;
-/// The pauses before a store is asked for the same range again. Amazon's SDKs also make up to five attempts.
-const REPEAT_PAUSES: [Duration; 4] = [
-    Duration::from_millis(50),
-    Duration::from_millis(150),
-    Duration::from_millis(400),
-    Duration::from_secs(1),
-];
+/// The read that follows a probe waits for so many response times, and at most the time below, to take over its
+/// connection. A new one would spend more round trips than that in TCP's slow start.
+const WARM_LATENCIES: u32 = 4;
+const MAX_WARM_WAIT: Duration = Duration::from_millis(500);
 
 /// A response with bytes of a known version.
 pub(super) struct FoundPart {
@@ -45,11 +43,10 @@ impl Read<'_> {
     pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, ReadError> {
         let (start, (hints, key)) = (range.start, self.hints());
         let open = hints.open_response(key.of_download(&self.request.download), meta.version);
-        if matches!(self.request.role, Role::Whole | Role::Needed)
+        if !self.request.role.is_optional()
             && let Some(open) = &open
             && let Some((body, length)) = open.borrow(&range).await
         {
-            self.sink.flow.iter().for_each(Flow::skip_latency);
             self.emit_head((open.head.clone(), open.varies), start)
                 .await?;
             let window = Window {
@@ -61,9 +58,18 @@ impl Read<'_> {
                 .pump(Response::new(body), window, &open.host)
                 .await;
         }
+        let is_needed = !self.request.role.is_optional();
+        if let Some(open) = open.as_ref().filter(|_| is_needed) {
+            if open.ends_at(start) {
+                let latency = self.context.gate.latency();
+                let _ = timeout((latency * WARM_LATENCIES).min(MAX_WARM_WAIT), open.closed()).await;
+            } else if self.context.gate.is_full() {
+                open.close();
+            }
+        }
         let found = self.find_part(meta, range).await?;
-        // The URL works more than once.
-        if let Some(open) = open {
+        // The URL works more than once. A further part may yet be dropped in favour of that response.
+        if let Some(open) = open.filter(|it| is_needed && !it.ends_at(start)) {
             open.close();
         }
         self.give(meta, start, found).await
@@ -75,7 +81,7 @@ impl Read<'_> {
         meta: &Meta,
         range: Range<u64>,
     ) -> Result<FoundPart, ReadError> {
-        if matches!(self.request.role, Role::Extra | Role::Redirected) {
+        if self.request.role.is_optional() {
             return Ok(Box::pin(self.find_extra_part(meta, range)).await?);
         }
         let (hints, key) = self.hints();
@@ -198,39 +204,27 @@ impl Read<'_> {
         }
     }
 
-    /// Repeats a request after a store's passing error. A failed read would discard the parts that were read ahead.
-    ///
     /// All reads of the file pass here, so none asks within a pause that the source has named to another.
     async fn ask_for_part(
         &self,
         redirect: Option<&Target>,
         asked: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
-        let (mut pauses, (hints, key)) = (REPEAT_PAUSES.into_iter(), self.hints());
-        loop {
-            hints.check_pause(key)?;
-            let answer = match redirect {
-                Some(_) => self.context.get(redirect, asked).await?,
-                None => self.context.get_part(asked).await?,
-            };
-            // A pause that the source names holds for all hosts, so the coordinator must hear of it.
-            if let Some(failure) = answer.named_pause() {
-                // The refusal of a further connection only narrows its read.
-                if matches!(self.request.role, Role::Whole | Role::Needed) {
-                    hints.pause(key, &failure);
-                }
-                drain(answer.response).await;
-                return Err(failure);
-            }
-            let is_brief = answer.response.status().is_server_error()
-                && !answer.response.headers().contains_key(header::RETRY_AFTER)
-                && self.context.is_stores_passing_error(&answer);
-            let Some(pause) = pauses.next().filter(|_| is_brief) else {
-                return Ok(answer);
-            };
-            drain(answer.response).await;
-            sleep(pause).await;
+        let (hints, key) = self.hints();
+        hints.check_pause(key)?;
+        let answer = match redirect {
+            Some(_) => self.context.get(redirect, asked).await?,
+            None => self.context.get_part(asked).await?,
+        };
+        let Some(failure) = answer.named_pause() else {
+            return Ok(answer);
+        };
+        // The refusal of a further connection only narrows its read.
+        if !self.request.role.is_optional() {
+            hints.pause(key, &failure);
         }
+        drain(answer.response).await;
+        Err(failure)
     }
 
     /// Delivers bytes of a known version, starting at `offset`.
@@ -248,7 +242,17 @@ impl Read<'_> {
         let (hints, key) = self.hints();
         hints.record_version(key, meta.version, answer.redirect.or(redirect));
         self.emit_head((answer.head, answer.varies), offset).await?;
-        self.sink.pump(answer.response, window, &answer.host).await
+        let mut pumping = pin!(self.sink.pump(answer.response, window, &answer.host));
+        let server = self.context.gate.server();
+        if let Ok(end) = timeout(server.range_patience(), &mut pumping).await {
+            return end;
+        }
+        // Until the receiver has taken the head, the body is not read.
+        let is_awaited = self.sink.events.capacity() > 0 && self.sink.has_no_bytes();
+        if is_awaited && offset > 0 {
+            server.note_late_range();
+        }
+        pumping.await
     }
 
     /// Handles a source that serves several versions at once: later reads use a single response.

@@ -5,7 +5,7 @@ use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use hyper::header::HeaderMap;
 
 use super::range_header;
-use crate::events::{Redirects, SourceEvent};
+use crate::events::SourceEvent;
 use crate::held::Held;
 use crate::{ReadRequest, Source, endpoint_of};
 
@@ -30,7 +30,7 @@ impl Source {
                 }
             }
         }
-        let context = self.http.context(endpoint, request, Redirects::default())?;
+        let context = self.http.context(endpoint, request)?;
         let mut answer = context.get(None, &range_header(&(0..1))).await?;
         if answer.held == Held::Nothing && !matches!(answer.failure(), SourceFailure::Busy { .. }) {
             // The source may be rejecting the range.

@@ -35,6 +35,8 @@ pub(super) struct Target {
     pub(super) is_narrow: bool,
     /// When a further request last failed in a way that may pass.
     failed: Option<Instant>,
+    /// When the read last halved its width.
+    narrowed: Option<Instant>,
     /// The end of the pause that the server has asked for.
     paused_until: Option<Instant>,
 }
@@ -73,53 +75,48 @@ impl Plan<'_> {
         } else {
             self.target.found.get_or_insert_with(Instant::now);
         }
+    }
+
+    /// Gives up the end of a response once all parts that replace it have brought bytes, or those parts if it has got to the
+    /// cut before the first of them has any. That is what a cold cache does, and such a part would never catch up.
+    pub(super) fn judge_cut(&mut self) {
         let Some(cut) = self.cut else { return };
         let first = self.parts.partition_point(|part| part.range.start < cut);
-        if self.parts.range(first..).all(|it| it.request.is_answered) {
+        let replaced = first.checked_sub(1);
+        let is_passed = replaced.is_some_and(|it| self.parts[it].received > cut);
+        if self.parts.range(first..).all(Part::has_delivered) {
             self.cut = None;
-            if let Some(before) = first.checked_sub(1) {
-                self.parts[before].cut(cut);
+            if let Some(replaced) = replaced {
+                self.parts[replaced].cut(cut);
             }
+        } else if is_passed && !self.has_widened && !self.parts[first].has_delivered() {
+            self.share.gate.server().note_late_range();
+            self.abandon_cold_cut();
+        }
+    }
+
+    /// Each further request to a cold cache would cost its source a copy.
+    fn abandon_cold_cut(&mut self) {
+        self.target.is_narrow |= self.cut.is_some() && !self.shape().is_store;
+        self.abandon_cut();
+    }
+
+    /// Lets the response that was to be cut go on instead.
+    fn abandon_cut(&mut self) {
+        if let Some(cut) = self.cut.take() {
+            self.parts.retain(|part| part.range.start < cut);
         }
     }
 
     pub(super) fn handle_end(&mut self, index: usize) {
-        let (open, part) = (self.open_parts() + 1, &self.parts[index]);
-        let request = &part.request;
-        if request.is_answered || request.role == Role::Needed {
-            // The server limits the length of its responses, so further parts would only leave gaps.
-            self.target.is_narrow |= part.is_broken() && request.failure.is_none();
-            return;
+        let is_replacement = self.cut <= Some(self.parts[index].range.start);
+        if self.parts[index].has_delivered() {
+            self.note_end(index);
+            return self.judge_cut();
         }
-        let narrow = |pause| self.share.narrow(request.asked, open, pause);
-        match request.failure {
-            Some(SourceFailure::Busy { retry_after_ms, .. }) => {
-                let pause = Duration::from_millis(retry_after_ms);
-                self.target.paused_until = Some(Instant::now() + pause);
-                narrow(pause);
-            }
-            Some(SourceFailure::Transient { .. }) => {
-                let before = self.target.failed.replace(Instant::now());
-                if before.is_some_and(|at| at.elapsed() < ERRORS_WITHIN) {
-                    narrow(Duration::ZERO);
-                }
-            }
-            None => narrow(Duration::ZERO),
-            Some(_) if request.role == Role::Redirected => self.target.is_narrow = true,
-            Some(_) => {
-                if let Some(found) = self.target.found.take_if(|at| *at <= request.asked) {
-                    let is_new = request.asked - found < MIN_TARGET_LIFE;
-                    if is_new {
-                        narrow(Duration::ZERO);
-                    }
-                    self.target.is_narrow |= is_new && !self.target.has_served_extra;
-                }
-            }
-        }
-        let start = part.range.start;
-        if let Some(cut) = self.cut.take_if(|cut| *cut <= start) {
-            // The response that was to be cut goes on instead.
-            self.parts.retain(|part| part.range.start < cut);
+        self.note_end(index);
+        if is_replacement {
+            self.abandon_cut();
         }
         let is_void = |part: &Part| {
             !part.is_open()
@@ -128,6 +125,48 @@ impl Plan<'_> {
         };
         while self.parts.back().is_some_and(is_void) {
             self.parts.pop_back();
+        }
+    }
+
+    /// Learns from a response that has ended. The controller has already heard of a busy server.
+    fn note_end(&mut self, index: usize) {
+        let (open, part) = (self.open_parts() + 1, &self.parts[index]);
+        let request = &part.request;
+        if request.is_answered || request.role == Role::Needed {
+            // The server limits the length of its responses, so further parts would only leave gaps.
+            self.target.is_narrow |= part.is_broken() && request.failure.is_none();
+            return;
+        }
+        // Requests that were made together count once.
+        let (gate, narrowed) = (&self.share.gate, &mut self.target.narrowed);
+        let mut narrow = || {
+            if *narrowed <= Some(request.asked) {
+                *narrowed = Some(Instant::now());
+                gate.halve(open);
+            }
+        };
+        match request.failure {
+            Some(SourceFailure::Busy { retry_after_ms, .. }) => {
+                let pause = Duration::from_millis(retry_after_ms);
+                self.target.paused_until = Some(Instant::now() + pause);
+            }
+            Some(SourceFailure::Transient { .. }) => {
+                let before = self.target.failed.replace(Instant::now());
+                if before.is_some_and(|at| at.elapsed() < ERRORS_WITHIN) {
+                    narrow();
+                }
+            }
+            None => narrow(),
+            Some(_) if request.role == Role::Redirected => self.target.is_narrow = true,
+            Some(_) => {
+                if let Some(found) = self.target.found.take_if(|at| *at <= request.asked) {
+                    let is_new = request.asked - found < MIN_TARGET_LIFE;
+                    if is_new {
+                        narrow();
+                    }
+                    self.target.is_narrow |= is_new && !self.target.has_served_extra;
+                }
+            }
         }
     }
 
@@ -179,12 +218,22 @@ impl Plan<'_> {
     /// # Errors
     /// If the read has stalled, and the receiver takes no such reports.
     pub(super) fn watch_silence(&mut self, sink: &Sink) -> Result<(), SourceFailure> {
-        let advice = self.share.advice();
+        let advice = self.share.advice(self.open_parts());
+        if advice.is_cold {
+            self.abandon_cold_cut();
+        }
         let limit = SILENT_AFTER + advice.latency * SILENT_LATENCIES;
+        let server = self.share.gate.server();
+        let is_being_fetched = |it: &Part| {
+            !it.has_delivered() && it.request.asked.elapsed() < server.time_to_reach(it.received)
+        };
+        if self.parts.iter().any(is_being_fetched) {
+            return self.report_stall(sink);
+        }
         let least = bytes_in(advice.single_rate, limit) / CRAWL_DIVISOR;
         let last_complete = self.parts.iter().rposition(|it| it.missing().is_empty());
         let (now, is_limited, mut index) = (Instant::now(), self.is_limited(), 0);
-        let waits = |part: &&Part| part.is_open() && !part.request.is_answered;
+        let waits = |part: &&Part| part.is_open() && !part.has_delivered();
         let unanswered = self.parts.iter().filter(waits).count();
         while index < self.parts.len() {
             let (has_others, part) = (self.parts.len() > 1, &mut self.parts[index]);
@@ -193,7 +242,7 @@ impl Plan<'_> {
                 part.judged = (now, part.received);
             }
             let crawls = now - part.judged.0 >= limit && last_complete > Some(index);
-            let request = &mut part.request;
+            let (has_delivered, request) = (part.has_delivered(), &mut part.request);
             if !is_limited && request.response.is_some() && (is_silent || crawls) {
                 let replaces = self.cut.is_some_and(|cut| cut <= part.range.start);
                 let answers_others = if request.is_answered {
@@ -202,7 +251,7 @@ impl Plan<'_> {
                     replaces || index == 0 && self.delivered > self.range.start
                 };
                 let has_waited = unanswered > 1 || now - request.heard >= 2 * limit;
-                if replaces && !request.is_answered && has_waited {
+                if replaces && !has_delivered && has_waited {
                     // The server lets further requests wait.
                     request.response = None;
                     self.handle_end(index);
@@ -210,6 +259,7 @@ impl Plan<'_> {
                     part.spare = Some(Spare {
                         response: (self.ask)(part.missing(), Role::Extra),
                         from: part.received,
+                        head: None,
                         needless_at: part.received + if is_silent { 0 } else { least },
                     });
                     part.has_had_spare = true;
@@ -221,7 +271,7 @@ impl Plan<'_> {
     }
 
     fn report_stall(&mut self, sink: &Sink) -> Result<(), SourceFailure> {
-        let has_begun = |part: &&Part| part.is_open() && part.received > part.request.from;
+        let has_begun = |part: &&Part| part.is_open() && part.has_delivered();
         let first = self.parts.front().filter(has_begun);
         let heard = first.map(|part| part.request.heard.max(self.delivered_at));
         let is_stalled = heard.is_some_and(|at| at.elapsed() >= sink.patience.stall);

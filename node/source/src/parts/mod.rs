@@ -1,19 +1,18 @@
 //! Reads a long range over as many connections as pay, because stores and CDNs limit the rate of each.
 //!
-//! Parts are requested ahead, wait in memory, and are delivered in order. `gauge` and `levels` find the width,
-//! `shape` the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
+//! Parts are requested ahead, wait in memory, and are delivered in order. The server's [controller](crate::control) gives
+//! the width. `shape` finds the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
 //!
-//! A response that is ended early has wasted all that is on its way. So a read from a store, also behind a registry,
+//! A response that is ended early has wasted all that is on its way. So a read from a store
 //! begins with a short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing
 //! is lost, and one response brings the rest.
 //!
-//! A web server or a registry may refuse all later requests, because a token has expired or a quota is used up. Its last
-//! response therefore reaches to the end of the range. It is cut only when all requests that replace it have been
-//! answered. A trial costs one such cut, so only a long read makes it.
+//! A web server, a registry or a hub may count requests, and refuse all later ones because a token has expired or a quota is used
+//! up. Each of its connections therefore gets about one part, and the last response reaches to the end of the range. That
+//! is cut only when all requests that replace it have brought bytes. A trial costs one such cut, so only a long read
+//! makes it.
 
 mod faults;
-mod gauge;
-mod levels;
 mod part;
 mod requests;
 mod role;
@@ -25,24 +24,22 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dfnode_base::memory::read_ahead_bytes;
-use dfnode_tracker::{Extent, SourceFailure};
+use dfnode_tracker::Extent;
 use rustix::process::{Resource, getrlimit};
 use tokio::select;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::faults::Target;
-pub(crate) use self::gauge::{Flow, Gauge, Gauges};
-use self::gauge::{Means, Share};
 use self::part::{News, Part, Waiting};
 pub(crate) use self::role::Role;
 use super::body::{ReadError, Sink};
+use super::control::{Gate, Resources, Server, Share};
 use super::events::SourceEvent;
 use super::request::{MAX_SHARED_BYTES, PROBE_BYTES};
 use super::{ReadRequest, Source, SourceRead, is_web};
@@ -51,12 +48,10 @@ use super::{ReadRequest, Source, SourceRead, is_web};
 const DESCRIPTOR_DIVISOR: u64 = 8;
 /// The limit on the connections to one server. A cloud's store fills 700 Gbit/s with them.
 const MAX_CONNECTIONS: usize = 1024;
-/// How often a read looks at the gauge and at its silent parts.
+/// How often a read looks at its controller and at its silent parts.
 const TICK: Duration = Duration::from_millis(100);
 /// How long a refused request waits for further parts to end.
 const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// How long a refused request waits for short reads, such as the probe of its own file.
-const TURN_TIME: Duration = Duration::from_secs(30);
 /// How often a read without a request looks at its read-ahead limit.
 const IDLE_TICK: Duration = Duration::from_millis(2);
 
@@ -64,7 +59,7 @@ const IDLE_TICK: Duration = Duration::from_millis(2);
 pub(crate) fn range_of(
     source: &Source,
     request: &ReadRequest,
-    gauge: &Gauge,
+    server: &Server,
 ) -> Option<Range<u64>> {
     let Extent::Blocks { meta, run } = request.extent() else {
         return None;
@@ -74,7 +69,7 @@ pub(crate) fn range_of(
     let is_from_parent = request.parents.is_some() && is_web(&request.what.url);
     let is_fit = request.role == Role::Whole && meta.is_resumable() && !is_from_parent;
     let length = range.end - range.start;
-    let is_long = length > MAX_SHARED_BYTES || length > PROBE_BYTES && gauge.pays();
+    let is_long = length > MAX_SHARED_BYTES || length > PROBE_BYTES && server.pays();
     (is_fit && is_long && source.http.takes_ranges(request)).then_some(range)
 }
 
@@ -83,7 +78,7 @@ pub(crate) async fn read(
     source: &Source,
     request: &ReadRequest,
     range: Range<u64>,
-    gauge: Arc<Gauge>,
+    gate: Gate,
     sink: &Sink,
 ) -> Result<u64, ReadError> {
     // The plan notices stalls by itself, and they must not end a part.
@@ -95,50 +90,14 @@ pub(crate) async fn read(
     };
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let connections = usize::try_from(descriptors / DESCRIPTOR_DIVISOR).unwrap_or(usize::MAX);
-    let means = Means {
+    let resources = Resources {
         memory_bytes: read_ahead_bytes(),
         connections: connections.min(MAX_CONNECTIONS),
     };
-    let share = Share::take(gauge, means);
+    let share = Share::take(gate, resources);
     let mut plan = Plan::new(&ask, request, range, share);
-    plan.is_direct = source.http.is_direct(request);
+    plan.continues_probe = source.http.has_open_response(request);
     plan.run(sink).await
-}
-
-/// Has the parts of other reads make way if they may have caused this `failure`, and waits for short reads if the
-/// request `was_crowded` by them. Returns whether to ask again at once.
-pub(crate) async fn make_way(
-    gauge: &Gauge,
-    request: &ReadRequest,
-    failure: &SourceFailure,
-    was_crowded: bool,
-) -> bool {
-    let is_needed = matches!(request.role, Role::Whole | Role::Needed)
-        && !matches!(request.extent(), Extent::Validate { .. });
-    // Some web servers refuse a connection too many in this way. The tracker repeats only after a busy one.
-    let is_forbidden =
-        *failure == SourceFailure::Refused { status: 403 } && is_web(&request.what.url);
-    let may_be_full = is_forbidden || matches!(failure, SourceFailure::Busy { .. });
-    // The server has given this file before, so the caller has the right to it.
-    let awaits_turn = was_crowded && matches!(request.extent(), Extent::Blocks { .. });
-    if !is_needed || !may_be_full || !awaits_turn && !gauge.has_extras() {
-        return false;
-    }
-    if gauge.has_extras() {
-        gauge.pause_extras(DRAIN_TIME);
-    }
-    let began = Instant::now();
-    let is_taken = || {
-        gauge.has_extras() && began.elapsed() < DRAIN_TIME
-            || awaits_turn && gauge.has_short_reads() && began.elapsed() < TURN_TIME
-    };
-    // The server notices the end of a response a moment later.
-    let mut waits = is_forbidden;
-    while waits {
-        waits = is_taken();
-        sleep(TICK).await;
-    }
-    is_forbidden
 }
 
 /// Starts a request for a range.
@@ -150,8 +109,8 @@ struct Plan<'a> {
     request: &'a ReadRequest,
     /// Whether the request has anything that may expire.
     has_secrets: bool,
-    /// Whether the server is known to give the file itself, without a redirect.
-    is_direct: bool,
+    /// Whether the probe's response reaches to the end, so that the first part needs no request.
+    continues_probe: bool,
     share: Share,
     range: Range<u64>,
     began: Instant,
@@ -159,7 +118,7 @@ struct Plan<'a> {
     delivered_at: Instant,
     /// In the order of their ranges, without gaps.
     parts: VecDeque<Part>,
-    /// The offset at which a response is cut, once all parts from there on have been answered.
+    /// The offset at which a response is cut, once all parts from there on have brought bytes.
     cut: Option<u64>,
     target: Target,
     /// The requests that were made only so that some response reaches to the end.
@@ -222,7 +181,7 @@ impl<'a> Plan<'a> {
             ask,
             request,
             has_secrets: request.what.url.query().is_some() || !request.secrets().is_empty(),
-            is_direct: false,
+            continues_probe: false,
             share,
             began: now,
             delivered: range.start,
@@ -307,10 +266,12 @@ impl<'a> Plan<'a> {
             has_news |= news.is_some();
             match news {
                 Some(News::Answered) => self.handle_answer(index),
+                Some(News::Flowing) => self.judge_cut(),
                 Some(News::Ended) => self.handle_end(index),
                 None => index += 1,
             }
         }
+        self.judge_cut();
         if has_news || self.is_ready() != was_ready {
             return Poll::Ready(has_news);
         }

@@ -23,6 +23,8 @@ pub(super) enum Waiting {
 /// What has happened to a part's request.
 pub(super) enum News {
     Answered,
+    /// Its first bytes have come.
+    Flowing,
     Ended,
 }
 
@@ -60,6 +62,8 @@ pub(super) struct Spare {
     pub(super) from: u64,
     /// The spare is dropped once the first response reaches this offset.
     pub(super) needless_at: u64,
+    /// Its head, while it has no bytes yet.
+    pub(super) head: Option<SourceEvent>,
 }
 
 pub(super) struct Part {
@@ -98,6 +102,11 @@ impl Part {
         self.received..self.range.end
     }
 
+    /// Whether its latest request has brought bytes.
+    pub(super) const fn has_delivered(&self) -> bool {
+        self.received > self.request.from
+    }
+
     pub(super) const fn is_open(&self) -> bool {
         self.request.response.is_some()
     }
@@ -125,7 +134,7 @@ impl Part {
     ) -> Option<News> {
         while self.is_open() {
             let has_room = self.received < self.held_to || is_first && self.waiting.is_empty();
-            if self.request.is_answered && !has_room {
+            if self.has_delivered() && !has_room {
                 (self.request.heard, self.judged) = (now, (now, self.received));
                 break;
             }
@@ -144,7 +153,9 @@ impl Part {
                     let at = self.received;
                     self.received += bytes.len() as u64;
                     self.waiting.push_back(Waiting::Bytes(at, bytes));
-                    if self.received < self.range.end {
+                    if self.received < self.range.end && at == self.request.from {
+                        return Some(News::Flowing);
+                    } else if self.received < self.range.end {
                         continue;
                     }
                 }
@@ -157,19 +168,32 @@ impl Part {
         None
     }
 
-    /// The response's next event, or else the head of the spare, which then replaces it.
+    /// The response's next event, or else the head of a spare that has bytes, which then replaces it.
     fn next_event(&mut self, cx: &mut Context<'_>) -> Option<SourceEvent> {
-        if let Poll::Ready(event) = self.request.response.as_mut()?.events.poll_recv(cx) {
+        if let Poll::Ready(event) = self.request.response.as_mut()?.poll_next(cx) {
             let broken = || SourceEvent::End(Err(transient("the answer broke off")));
             return Some(event.unwrap_or_else(broken));
         }
-        let Poll::Ready(event) = self.spare.as_mut()?.response.events.poll_recv(cx) else {
-            return None;
-        };
+        let spare = self.spare.as_mut()?;
+        loop {
+            let Poll::Ready(event) = spare.response.events.poll_recv(cx) else {
+                return None;
+            };
+            match event {
+                Some(head @ SourceEvent::Head(_)) => spare.head = Some(head),
+                Some(bytes @ SourceEvent::Bytes(_)) => {
+                    spare.response.peeked = Some(bytes);
+                    break;
+                }
+                Some(SourceEvent::End(_) | SourceEvent::Unchanged(_)) | None => {
+                    self.spare = None;
+                    return None;
+                }
+            }
+        }
         let spare = self.spare.take()?;
-        let head = event.filter(|event| matches!(event, SourceEvent::Head(_)))?;
         // Bytes that come twice are delivered once.
         (self.request.response, self.received) = (Some(spare.response), spare.from);
-        Some(head)
+        spare.head
     }
 }

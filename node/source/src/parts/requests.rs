@@ -4,10 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Plan;
-use super::levels::Width;
 use super::part::{Part, Request};
 use super::role::Role;
 use super::shape::{BYTES_PER_CUT, LONG_TIME, SHORT_PART_BYTES, Shape, USUAL_PART_BYTES, bytes_in};
+use crate::control::Width;
 use crate::is_web;
 use crate::request::MAX_SHARED_BYTES;
 
@@ -20,6 +20,11 @@ const MAX_REQUESTS_FOR_REST: u32 = 2;
 const TRIAL_SPACING: u64 = 3;
 /// How long a read waits at its limit, for the limit to move or for the tracker to stop it.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
+
+/// Whether so many `missing` bytes are worth a further request to a server that may count them.
+fn is_worth_a_trial(shape: &Shape, missing: u64) -> bool {
+    missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
+}
 
 impl Plan<'_> {
     /// Makes the requests that are due.
@@ -50,23 +55,17 @@ impl Plan<'_> {
         if self.cut.is_none() {
             self.request_further(&shape, free as u64);
         }
-        self.share
-            .reserve(self.reserved(), self.open_parts().saturating_sub(1));
+        self.share.reserve(self.reserved());
     }
 
     fn reserved(&self) -> u64 {
         self.bytes_up_to(|part| part.held_to.max(part.received))
     }
 
-    /// Whether a response must reach to the end by now. The store behind a registry takes many requests, but the
-    /// registry itself counts them. Any other server may take no further one, unless they have paid there.
+    /// Whether a response must reach to the end by now. A store at which further requests pay takes many, but the
+    /// registry before it counts them. Any other server may take no further one.
     fn is_rest_due(&self, shape: &Shape) -> bool {
-        let is_layer = self.request.what.content.is_some();
-        let takes_many = if is_layer {
-            !self.is_direct
-        } else {
-            shape.is_wide()
-        };
+        let takes_many = shape.is_store && shape.is_wide() && !self.continues_probe;
         self.keeps_rest_open() && (!takes_many || self.began.elapsed() >= REST_AFTER)
     }
 
@@ -78,7 +77,11 @@ impl Plan<'_> {
     /// Makes the only request. It holds back no bytes, so it may be long.
     fn request_first(&mut self, shape: &Shape) {
         let (from, is_web) = (self.delivered, is_web(&self.request.what.url));
-        let takes_all = self.is_rest_due(shape) || is_web && shape.width == Width::One;
+        let is_untried = !shape.is_store && !shape.is_wide() && shape.rate > 0;
+        let takes_all = self.is_rest_due(shape)
+            || shape.is_cold
+            || is_web && shape.width == Width::One
+            || is_untried && !is_worth_a_trial(shape, self.range.end - from);
         let mut bytes = match shape.width {
             _ if takes_all => self.range.end - from,
             Width::One => bytes_in(shape.rate, LONG_TIME)
@@ -94,7 +97,8 @@ impl Plan<'_> {
         }
         let is_shared = self.request.read_ahead_limit().is_some()
             && !self.keeps_rest_open()
-            && (!is_web || shape.is_wide())
+            && !shape.is_cold
+            && (!is_web || shape.is_wide() && shape.is_store)
             && self.range.end - self.range.start > MAX_SHARED_BYTES;
         if is_shared {
             bytes = bytes.min(match shape.limit.saturating_sub(from) {
@@ -179,8 +183,9 @@ impl Plan<'_> {
             shape.width != Width::One
                 && missing > bytes_in(shape.rate, LONG_TIME).max(MAX_SHARED_BYTES)
         };
+        let is_cut_usual = is_web(&self.request.what.url) || self.keeps_rest_open();
         // A busy host lags behind a response, and a cut wastes that lag. Only a long rest is worth the risk.
-        if missing < BYTES_PER_CUT && (self.load.is_busy() || !is_web(&self.request.what.url)) {
+        if missing < BYTES_PER_CUT && (self.load.is_busy() || !is_cut_usual) {
             return None;
         }
         let has_full_socket = last.received >= last.held_to && self.parts.len() > 1;
@@ -198,7 +203,7 @@ impl Plan<'_> {
     fn is_trial_due(&self, shape: &Shape, missing: u64) -> bool {
         self.keeps_rest_open()
             && self.delivered >= self.next_trial
-            && missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
+            && is_worth_a_trial(shape, missing)
     }
 
     fn push(&mut self, range: Range<u64>, held_to: u64, role: Role, is_long: bool) {

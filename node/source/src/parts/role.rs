@@ -12,3 +12,10 @@ pub(crate) enum Role {
     /// A further part that is asked for at the URL itself, to get a new redirect target.
     Redirected,
 }
+
+impl Role {
+    /// Whether the read can do without it.
+    pub(crate) const fn is_optional(self) -> bool {
+        matches!(self, Self::Extra | Self::Redirected)
+    }
+}

@@ -9,12 +9,15 @@ use dfnode_base::limits::Limiter;
 use dfnode_tracker::Extent;
 
 use super::Plan;
-use super::gauge::Advice;
-use super::levels::Width;
+use crate::control::{Advice, MAX_WEB_CONNECTIONS, Width};
 use crate::is_web;
+use crate::pack::is_in_store;
 
 const MIB: u64 = 1024 * 1024;
-/// A part takes about this time, within the bounds below. In a trial it takes half of it, which shows a rate.
+/// At a server that is no store, a part has at least [`USUAL_PART_BYTES`]. A longer one takes at most this time, because
+/// other files may wait for its connection.
+const MAX_PART_TIME: Duration = Duration::from_secs(30);
+/// At a store, a part takes about this time, within the bounds below. In a trial it takes half of it, which shows a rate.
 const PART_TIME: Duration = Duration::from_secs(1);
 pub(super) const USUAL_PART_BYTES: u64 = 8 * MIB;
 /// Parts shrink to this length so that more of them fit into the window.
@@ -56,6 +59,10 @@ pub(super) struct Shape {
     /// The bytes that both allow ahead.
     pub(super) window: u64,
     pub(super) part_bytes: u64,
+    /// Whether the server is an object store, which expects many requests.
+    pub(super) is_store: bool,
+    /// Whether it seems to be a cache that lacks the file.
+    pub(super) is_cold: bool,
 }
 
 impl Shape {
@@ -81,8 +88,13 @@ impl Plan<'_> {
     /// Whether some response should reach to the end. Several hosts need later requests anyway, and a cut on a link
     /// that they fill would waste bytes, so they do this only for credentials.
     pub(super) fn keeps_rest_open(&self) -> bool {
-        is_web(&self.request.what.url)
-            && (self.has_secrets || self.request.read_ahead_limit().is_none())
+        let url = &self.request.what.url;
+        is_web(url) && self.has_secrets
+            || !is_in_store(url) && self.request.read_ahead_limit().is_none()
+    }
+
+    fn is_store(&self, advice: &Advice) -> bool {
+        advice.is_store || !is_web(&self.request.what.url)
     }
 
     /// Whether the range is too short for a trial.
@@ -91,7 +103,7 @@ impl Plan<'_> {
     }
 
     pub(super) fn shape(&self) -> Shape {
-        let advice = self.share.advice();
+        let advice = self.share.advice(self.open_parts());
         let rest = self.range.end - self.delivered;
         let room = advice.room.min(self.useful_room(&advice));
         let is_held_back = self.is_limited() || self.load.is_behind;
@@ -111,6 +123,8 @@ impl Plan<'_> {
                 .min(self.request.read_ahead_limit().unwrap_or(u64::MAX)),
             window: 0,
             part_bytes: 0,
+            is_store: self.is_store(&advice),
+            is_cold: advice.is_cold,
         };
         let is_taken = shape.limit <= self.delivered + rest / TAKEN_DIVISOR;
         if shape.is_wide() && !is_taken && rest <= bytes_in(advice.total_rate, self.safe_time()) {
@@ -130,6 +144,10 @@ impl Plan<'_> {
 
     /// The memory beyond which the read would get no faster.
     fn useful_room(&self, advice: &Advice) -> u64 {
+        if !self.is_store(advice) {
+            // Long parts need a long window.
+            return bytes_in(self.load.rate, LONG_TIME).max(2 * LEAST_WINDOW_BYTES);
+        }
         let for_overlap = (self.range.end - self.range.start) / WINDOW_DIVISOR;
         let for_source = bytes_in(advice.total_rate, LONG_TIME);
         let for_trial = bytes_in(advice.single_rate, 2 * PART_TIME);
@@ -142,6 +160,9 @@ impl Plan<'_> {
     fn part_bytes(&self, shape: &Shape, advice: &Advice) -> u64 {
         let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
         let for_latency = within(advice.latency * PART_LATENCIES);
+        if shape.is_wide() && !shape.is_store {
+            return self.share_of_connection(shape, for_latency);
+        }
         let least = within(PART_TIME).min(SHORT_PART_BYTES).max(for_latency / 4);
         let usual = within(PART_TIME).min(USUAL_PART_BYTES).max(for_latency);
         let wanted = match shape.width {
@@ -153,5 +174,21 @@ impl Plan<'_> {
         };
         let fitting = wanted.min(shape.window / requests).max(least);
         fitting.min(shape.room / 4).max(SHORT_PART_BYTES / 8)
+    }
+
+    /// The length of a part at a server that may count requests. It is at least `for_latency`.
+    fn share_of_connection(&self, shape: &Shape, for_latency: u64) -> u64 {
+        let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
+        let reached = self.delivered + self.bytes_up_to(|it| it.received);
+        let missing = self.range.end.saturating_sub(reached);
+        let wanted = if matches!(shape.width, Width::Growing(_)) {
+            // This leaves shares for the connections that may follow.
+            (missing / MAX_WEB_CONNECTIONS as u64).min(within(2 * PART_TIME))
+        } else {
+            missing.div_ceil(requests).min(within(MAX_PART_TIME))
+        };
+        let least = for_latency.max(within(PART_TIME / 2)).max(USUAL_PART_BYTES);
+        let fitting = wanted.min(shape.window / requests).max(least);
+        fitting.min(shape.room / 4)
     }
 }

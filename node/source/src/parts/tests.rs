@@ -1,15 +1,20 @@
 //! Reads from a model of a server, on a simulated clock.
 
 use std::future::pending;
-use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use dfnode_tracker::{Digest, SourceFailure, SourceHead};
 use futures::future::join_all;
+use http_body_util::BodyExt as _;
+use hyper::StatusCode;
 use tokio::time::{sleep_until, timeout};
 
 use super::*;
+use crate::control::{Flow, Reply, Responder, Servers, Urgency};
+use crate::failure::of_status;
+use crate::http::NO_PLACE;
 use crate::{ContentName, HeadAt, Patience, SourceRequest};
 
 const MB: u64 = 1_000_000;
@@ -18,6 +23,7 @@ const WEB: &str = "https://example.org/file";
 const LAYER: &str = "https://example.org/v2/app/blobs/layer";
 /// A layer that the registry gives without a redirect.
 const DIRECT_LAYER: &str = "https://example.org/v2/app/blobs/direct";
+const PRESIGNED: &str = "https://example.org/bucket/file?signature=1";
 const STORE: &str = "s3://bucket/file";
 const REFUSED: SourceFailure = SourceFailure::Refused { status: 403 };
 const LONG_PAUSE: SourceFailure = SourceFailure::Busy {
@@ -45,6 +51,8 @@ enum Fault {
     FallsSilent,
     Crawls,
     Breaks,
+    /// The head comes at once, and the body when a cache has fetched all bytes before it.
+    ColdCache,
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +65,8 @@ struct Scene {
     link: u64,
     receiver: Option<u64>,
     memory: u64,
+    latency: Duration,
+    has_slow_start: bool,
     fault: fn(&Asked) -> Option<Fault>,
 }
 
@@ -68,6 +78,8 @@ const PACED: Scene = Scene {
     link: 25 * GB,
     receiver: None,
     memory: 2 * GB,
+    latency: Duration::from_millis(30),
+    has_slow_start: false,
     fault: |_| None,
 };
 
@@ -81,6 +93,7 @@ struct Counts {
     sent: AtomicU64,
     delivered: AtomicU64,
     most_held: AtomicU64,
+    most_open: AtomicU64,
     first_millis: AtomicU64,
 }
 
@@ -110,13 +123,47 @@ fn sink(events: mpsc::Sender<SourceEvent>, flow: Option<Flow>) -> Sink {
 }
 
 impl Scene {
-    async fn respond(self, asked: Asked, mut open: Open, sink: Sink) -> Result<(), ReadError> {
-        sleep(Duration::from_millis(30)).await;
-        let fault = match (self.fault)(&asked) {
-            Some(Fault::Fails(failure)) => return sink.emit(SourceEvent::End(Err(failure))).await,
+    /// Returns the head of the response, and the fault of its body.
+    async fn head(self, asked: Asked) -> (hyper::Response<dfnode_http::Body>, Option<Fault>) {
+        sleep(self.latency).await;
+        let fault = (self.fault)(&asked);
+        let (status, pause) = match &fault {
             Some(Fault::NoHead) => pending().await,
-            fault => fault,
+            Some(Fault::Fails(SourceFailure::Busy {
+                status,
+                retry_after_ms,
+            })) => (*status, Some(retry_after_ms / 1000)),
+            Some(Fault::Fails(_)) => (403, None),
+            _ => (206, None),
         };
+        // Only the length of this body matters. It keeps the request's place.
+        let body = http_body_util::Full::new(CONTENT.clone()).map_err(Into::into);
+        let mut response = hyper::Response::new(body.boxed_unsync());
+        *response.status_mut() = StatusCode::from_u16(status).unwrap();
+        let pause = pause.map(|it| (hyper::header::RETRY_AFTER, it.into()));
+        response.headers_mut().extend(pause);
+        (response, fault)
+    }
+
+    async fn respond(
+        self,
+        gate: Gate,
+        ask: impl Fn() -> (Asked, Open),
+        sink: Sink,
+    ) -> Result<(), ReadError> {
+        let attempt = || async {
+            let (asked, open) = ask();
+            (self.head(asked).await, open)
+        };
+        let reply: fn(&mut ((_, _), _)) -> Reply<'_> =
+            |it| Reply::Response(&mut it.0.0, Responder::Origin);
+        let Some(((response, fault), mut open)) = gate.send(attempt, reply).await else {
+            return sink.emit(SourceEvent::End(Err(NO_PLACE))).await;
+        };
+        if !response.status().is_success() {
+            let failure = of_status(response.status(), response.headers(), "");
+            return sink.emit(SourceEvent::End(Err(failure))).await;
+        }
         let Open(counts, rest) = &mut open;
         let head = HeadAt {
             head: SourceHead::default(),
@@ -124,12 +171,26 @@ impl Scene {
             is_chosen: false,
         };
         sink.emit(SourceEvent::Head(head)).await?;
-        let mut due = Instant::now();
+        if matches!(fault, Some(Fault::ColdCache)) && rest.start > 0 {
+            let (wait, patience) = (time_for(rest.start, self.rate), Duration::from_millis(330));
+            sleep(wait.min(patience)).await;
+            gate.server().note_late_range();
+            sleep(wait.saturating_sub(patience)).await;
+        }
+        let (began, mut due) = (Instant::now(), Instant::now());
         while !rest.is_empty() {
             let own = if matches!(fault, Some(Fault::Crawls)) {
                 self.rate / 200
             } else {
-                self.rate
+                // TCP's slow start doubles ten packets with each round trip.
+                let rounds = began.elapsed().as_millis() / self.latency.as_millis();
+                let window = 14_000 << rounds.min(30);
+                let slow = window * 1000 / u64::try_from(self.latency.as_millis()).unwrap();
+                if self.has_slow_start {
+                    slow.min(self.rate)
+                } else {
+                    self.rate
+                }
             };
             let bytes = (own.min(self.link / self.files) / 25).min(rest.end - rest.start);
             let rate = own.min(self.link / counts.open.load(Relaxed));
@@ -143,14 +204,14 @@ impl Scene {
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,
-                Some(Fault::Crawls) | None => {}
+                Some(Fault::Crawls | Fault::ColdCache) | None => {}
                 Some(_) => break,
             }
         }
         Ok(())
     }
 
-    async fn read_file(self, gauges: &Gauges, counts: &Arc<Counts>) {
+    async fn read_file(self, servers: &Servers, counts: &Arc<Counts>) {
         let request = ReadRequest::from(SourceRequest {
             url: self.url.parse().unwrap(),
             headers: Vec::new(),
@@ -162,40 +223,51 @@ impl Scene {
                 .then(|| ContentName::new(Digest::Sha256([0; 32]), &LAYER.parse().unwrap())),
             limits: Vec::new(),
         });
-        let (began, gauge) = (Instant::now(), gauges.of(&request.what.url));
-        let ask = |range, role| {
-            let seconds = began.elapsed().as_secs();
-            if role != Role::Extra {
-                counts.redirects.fetch_add(1, Relaxed);
-                counts.redirected_at.store(seconds, Relaxed);
-            }
-            let asked = Asked {
-                role,
-                number: counts.requests.fetch_add(1, Relaxed),
-                open: counts.open.fetch_add(1, Relaxed),
-                seconds,
-                target_seconds: seconds - counts.redirected_at.load(Relaxed),
+        let (began, server) = (Instant::now(), servers.of(&request.what.url));
+        if matches!(self.url, LAYER | STORE | PRESIGNED) {
+            server.note_store();
+        }
+        let gate = |urgency| Gate::new(Arc::clone(&server), &[], usize::MAX, urgency);
+        let ask = |range: Range<u64>, role: Role| {
+            let counts = Arc::clone(counts);
+            let arrive = move || {
+                let seconds = began.elapsed().as_secs();
+                if role != Role::Extra {
+                    counts.redirects.fetch_add(1, Relaxed);
+                    counts.redirected_at.store(seconds, Relaxed);
+                }
+                let asked = Asked {
+                    role,
+                    number: counts.requests.fetch_add(1, Relaxed),
+                    open: counts.open.fetch_add(1, Relaxed),
+                    seconds,
+                    target_seconds: seconds - counts.redirected_at.load(Relaxed),
+                };
+                counts.most_open.fetch_max(asked.open + 1, Relaxed);
+                (asked, Open(Arc::clone(&counts), range.clone()))
             };
             let (sender, events) = mpsc::channel(1);
-            let sink = sink(sender, Some(Flow::new(Arc::clone(&gauge), role)));
-            let task = tokio::spawn(self.respond(asked, Open(Arc::clone(counts), range), sink));
+            let sink = sink(sender, Some(Flow::new(Arc::clone(&server))));
+            let mut request = request.clone();
+            request.role = role;
+            let task = tokio::spawn(self.respond(gate(request.urgency()), arrive, sink));
             SourceRead {
                 events,
+                peeked: None,
                 redirects: Arc::default(),
                 task: task.abort_handle(),
             }
         };
-        let means = Means {
+        let resources = Resources {
             memory_bytes: self.memory,
             connections: MAX_CONNECTIONS,
         };
-        let mut plan = Plan::new(
+        let plan = Plan::new(
             &ask,
             &request,
             0..self.bytes,
-            Share::take(Arc::clone(&gauge), means),
+            Share::take(gate(Urgency::Optional), resources),
         );
-        plan.is_direct = self.url == DIRECT_LAYER;
         let (sender, mut events) = mpsc::channel(1);
         let receiving = async {
             let mut at = 0;
@@ -225,14 +297,14 @@ impl Scene {
     /// Returns the bytes per second of all files together.
     #[expect(clippy::print_stdout, reason = "`--nocapture` shows the figures")]
     async fn play(self) -> (u64, Arc<Counts>) {
-        let (gauges, counts, began) = (
-            Arc::<Gauges>::default(),
+        let (servers, counts, began) = (
+            Arc::<Servers>::default(),
             Arc::<Counts>::default(),
             Instant::now(),
         );
         let reads = (0..self.files).map(|_| {
-            let (gauges, counts) = (Arc::clone(&gauges), Arc::clone(&counts));
-            tokio::spawn(async move { self.read_file(&gauges, &counts).await })
+            let (servers, counts) = (Arc::clone(&servers), Arc::clone(&counts));
+            tokio::spawn(async move { self.read_file(&servers, &counts).await })
         });
         for read in timeout(Duration::from_mins(10), join_all(reads))
             .await
@@ -255,7 +327,10 @@ impl Scene {
 
 #[tokio::test(start_paused = true)]
 async fn a_clouds_store_fills_a_fast_link() {
-    for (url, files, bytes, least) in [(WEB, 1, 25 * GB, 5 * GB), (STORE, 30, 1500 * MB, 10 * GB)] {
+    for (url, files, bytes, least) in [
+        (PRESIGNED, 1, 25 * GB, 5 * GB),
+        (STORE, 30, 1500 * MB, 10 * GB),
+    ] {
         let scene = Scene {
             url,
             files,
@@ -350,8 +425,7 @@ async fn a_full_link_or_host_costs_one_trial() {
         ] {
             let (_, counts) = scene.play().await;
             let (cuts, requests) = match url {
-                WEB => (1, 2),
-                LAYER => (0, 5),
+                WEB | LAYER => (1, 2),
                 _ => (0, 10),
             };
             assert!(counts.cuts.load(Relaxed) <= cuts * scene.files);
@@ -490,5 +564,60 @@ async fn a_gap_from_a_long_pause_is_asked_for_again() {
             ..PACED
         };
         assert!(scene.play().await.0 >= PACED.rate);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_web_server_gets_about_one_request_for_each_connection() {
+    for url in [WEB, DIRECT_LAYER] {
+        for (bytes, rate, link, gain) in [
+            (70 * MB, 5 * MB, GB, 3),
+            (GB, 2 * MB, GB, 20),
+            (GB, 5 * MB, 50 * MB, 8),
+        ] {
+            let scene = Scene {
+                url,
+                bytes,
+                rate,
+                link,
+                ..PACED
+            };
+            let (total, counts) = scene.play().await;
+            let (requests, open) = (
+                counts.requests.load(Relaxed),
+                counts.most_open.load(Relaxed),
+            );
+            assert!(total >= gain * rate && requests <= 2 * open + 2 && open <= 33);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cold_cache_gets_one_trial_and_keeps_its_response() {
+    let scene = Scene {
+        rate: 6 * MB,
+        fault: |_| Some(Fault::ColdCache),
+        ..PACED
+    };
+    let (rate, counts) = scene.play().await;
+    assert!(rate >= scene.rate * 99 / 100 && counts.requests.load(Relaxed) <= 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_start_is_no_reason_for_a_trial() {
+    for millis in [20, 80, 200] {
+        let scene = Scene {
+            bytes: 60 * MB,
+            rate: 25 * MB,
+            link: 25 * MB,
+            latency: Duration::from_millis(millis),
+            has_slow_start: true,
+            ..PACED
+        };
+        assert_eq!(
+            scene.play().await.1.requests.load(Relaxed),
+            1,
+            "{millis} ms"
+        );
     }
 }

@@ -97,6 +97,7 @@ impl Reads {
         let request = fetch
             .for_source(extent, Vec::new())
             .with_public_flag(Arc::clone(&public))
+            .with_repeats()
             .with_authorization(access.outlasts_silence(now, caller, version));
         let (share, outcome) = oneshot::channel();
         // A file that comes back after a refusal has more likely changed.

@@ -91,7 +91,7 @@ async fn request(source: &Source, date: HeaderValue) -> Result<Body, BodyError> 
     if last.answer.status() != StatusCode::OK {
         return Err(format!("the upstream answers {}", last.answer.status()).into());
     }
-    if last.was_redirected || !Validator::Date(date).holds(&last.answer, source.length) {
+    if last.was_redirected() || !Validator::Date(date).holds(&last.answer, source.length) {
         return Err(HAS_CHANGED.into());
     }
     Ok(last.answer.into_body())

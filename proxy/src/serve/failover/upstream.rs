@@ -197,11 +197,11 @@ impl Source {
         }
         match redirect::send(&self.shared.client, &self.origin, request).await {
             // The validator came without a redirect, and says nothing about another URL.
-            Ok(last) if last.was_redirected && self.validator != Validator::Digest => {
+            Ok(last) if last.was_redirected() && self.validator != Validator::Digest => {
                 Err(HasChanged)
             }
             Ok(last)
-                if !last.was_redirected && last.answer.status() == StatusCode::UNAUTHORIZED =>
+                if !last.was_redirected() && last.answer.status() == StatusCode::UNAUTHORIZED =>
             {
                 Ok(Answered::Refused)
             }

@@ -44,7 +44,7 @@ pub(super) fn level_of(responses: u32) -> usize {
 
 /// How many requests should be open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Width {
+pub(crate) enum Width {
     /// One for each read, until the rate is known.
     Unmeasured,
     /// Two for each read, to see whether that pays.

@@ -1,0 +1,126 @@
+//! All that a host has learned about one server, and the width that follows from it. It reads no clock and does no I/O.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::admission::{Admission, Applicant, Refusal, Slot, Strikes, Verdict};
+use super::levels::Width;
+use super::rates::{MAX_READS_ON_TRIAL, Rates};
+
+/// The limit on the connections to a server that is no object store.
+pub(crate) const MAX_WEB_CONNECTIONS: usize = 32;
+/// A cache that lacks a file fetches it from its beginning for each request, so the later a range, the later its first
+/// byte. A range is late after this time, plus so many usual response times.
+const LATE_RANGE: Duration = Duration::from_millis(300);
+const LATE_LATENCIES: u32 = 4;
+/// After a late range, a server gets no trial for this long. At a store, that is more likely chance.
+const COLD_CACHE_TIME: Duration = Duration::from_mins(1);
+const COLD_STORE_TIME: Duration = Duration::from_secs(10);
+/// A store fails a request now and then. Only two within this time count as a limit.
+const ERRORS_WITHIN: Duration = Duration::from_secs(2);
+
+/// The state of one server. `T` wakes a request that waits.
+pub(super) struct Controller<T> {
+    pub(super) admission: Admission<T>,
+    pub(super) rates: Rates,
+    /// Whether it is an object store, which expects many short requests. Other servers may count them.
+    pub(super) is_store: bool,
+    cold_until: Option<Instant>,
+    last_refusal: Option<Instant>,
+}
+
+impl<T> Default for Controller<T> {
+    fn default() -> Self {
+        Self {
+            admission: Admission::default(),
+            rates: Rates::default(),
+            is_store: false,
+            cold_until: None,
+            last_refusal: None,
+        }
+    }
+}
+
+impl<T> Controller<T> {
+    /// The time after which a range is late, once a response has come.
+    pub(super) fn range_patience(&self) -> Option<Duration> {
+        let latency = Some(self.rates.latency()).filter(|it| !it.is_zero())?;
+        Some(LATE_RANGE + latency * LATE_LATENCIES)
+    }
+
+    pub(super) fn on_late_range(&mut self, now: Instant) {
+        if !self.rates.pays(now) {
+            let time = if self.is_store {
+                COLD_STORE_TIME
+            } else {
+                COLD_CACHE_TIME
+            };
+            self.cold_until = Some(now + time);
+        }
+    }
+
+    /// Records a head that `took` so long. A store's are late now and then.
+    pub(super) fn on_head(&mut self, now: Instant, took: Duration, is_later_range: bool) {
+        if is_later_range && !self.is_store && self.range_patience().is_some_and(|it| took > it) {
+            return self.on_late_range(now);
+        }
+        self.rates.on_head(took);
+    }
+
+    pub(super) fn is_cold(&self, now: Instant) -> bool {
+        self.cold_until.is_some_and(|end| now < end)
+    }
+
+    /// How long a cold cache may take to reach `offset`, if it has to share its own link.
+    pub(super) fn time_to_reach(&self, now: Instant, offset: u64) -> Duration {
+        let rate = Some(self.rates.guess() / 2).filter(|_| self.is_cold(now));
+        let seconds = rate.and_then(|rate| offset.checked_div(rate));
+        Duration::from_secs(seconds.unwrap_or(0)).min(COLD_CACHE_TIME)
+    }
+
+    /// Judges the refusal of a request that is still open.
+    pub(super) fn on_refused(
+        &mut self,
+        now: Instant,
+        (slot, strikes): (&Slot, &mut Strikes),
+        refusal: Refusal,
+    ) -> Verdict {
+        let before = self.last_refusal.replace(now);
+        let is_rare = self.is_store && before.is_none_or(|at| now - at >= ERRORS_WITHIN);
+        if is_rare {
+            return Verdict::Fail;
+        }
+        (self.admission).on_refused(now, (slot, strikes), refusal, self.rates.heard)
+    }
+
+    /// The width of one long read, which has `open` requests. The host has so many `connections` for the server.
+    pub(super) fn width(
+        &self,
+        now: Instant,
+        applicant: Applicant,
+        open: usize,
+        connections: usize,
+    ) -> Width {
+        let (reads, found) = (self.rates.reads.max(1), self.rates.finding(now));
+        let usual = if self.is_store {
+            connections
+        } else {
+            connections.min(MAX_WEB_CONNECTIONS)
+        };
+        let (allowed, free) = self.admission.optional_places(now, applicant);
+        let most = (usual.min(allowed) / reads).min(open.max(1).saturating_add(free));
+        match found.map_or(Width::Unmeasured, |it| it.width) {
+            _ if most <= 1 || self.is_cold(now) => Width::One,
+            Width::Unmeasured | Width::Trial if reads > MAX_READS_ON_TRIAL => Width::One,
+            Width::Settled(all) if all <= reads => Width::One,
+            Width::Growing(all) if all.div_ceil(reads) < most => {
+                Width::Growing(all.div_ceil(reads))
+            }
+            Width::Growing(all) | Width::Settled(all) => {
+                Width::Settled(all.div_ceil(reads).min(most))
+            }
+            width @ (Width::Unmeasured | Width::Trial | Width::One) => width,
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Reports the bytes of one response to its server's controller.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::Server;
+use super::rates::LastBytes;
+use crate::events::SourceEvent;
+
+/// Measures one response, from its request until this is dropped.
+pub(crate) struct Flow {
+    pub(crate) server: Arc<Server>,
+    last: Mutex<Option<LastBytes>>,
+}
+
+impl Flow {
+    pub(crate) fn new(server: Arc<Server>) -> Self {
+        Self {
+            server,
+            last: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.last.lock().is_some()
+    }
+
+    pub(crate) fn see(&self, event: &SourceEvent) {
+        if let SourceEvent::Bytes(bytes) = event {
+            let (mut controller, mut last) = (self.server.controller.lock(), self.last.lock());
+            let rates = &mut controller.rates;
+            rates.on_bytes(Instant::now(), &mut last, bytes.len());
+        }
+    }
+}
+
+impl Drop for Flow {
+    fn drop(&mut self) {
+        if self.last.get_mut().is_some() {
+            self.server.controller.lock().rates.on_end(Instant::now());
+        }
+    }
+}

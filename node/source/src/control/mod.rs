@@ -1,0 +1,135 @@
+//! One controller for each server decides how many requests this host has open there.
+//!
+//! Parts, files, packs, listings and authorizations all pass its [`Gate`]. The `controller` is a pure state machine that is
+//! handed the time. It has two halves: `rates` and `levels` find the width that pays, and `admission` the width that the
+//! server allows. `gate` makes requests wait, `flow` reports their bytes, and `share` divides the width among long reads.
+//!
+//! A server includes those that it redirects to. Each host has its own controllers.
+
+mod admission;
+mod controller;
+mod flow;
+mod gate;
+mod levels;
+mod rates;
+mod share;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use url::{Position, Url};
+
+pub use self::admission::{Responder, Urgency};
+use self::controller::Controller;
+pub(crate) use self::controller::MAX_WEB_CONNECTIONS;
+pub(crate) use self::flow::Flow;
+use self::gate::Permit;
+pub use self::gate::{Gate, Reply};
+pub(crate) use self::levels::Width;
+use self::share::Memory;
+pub(crate) use self::share::{Advice, Resources, Share};
+
+/// Beyond this many servers, those without a request are forgotten, unless they have lately refused one.
+const MAX_SERVERS: usize = 256;
+/// Beyond this many, those are forgotten too.
+const MAX_STRICT_SERVERS: usize = 1024;
+
+/// Returns the operator's limit on the connections for a request with this URL.
+pub type ConnectionCaps = Box<dyn Fn(&Url) -> Option<usize> + Send + Sync>;
+
+/// The controllers of all servers.
+#[derive(Default)]
+pub(crate) struct Servers {
+    all: Mutex<BTreeMap<String, Arc<Server>>>,
+    memory: Arc<Memory>,
+    caps: RwLock<Option<ConnectionCaps>>,
+}
+
+impl Servers {
+    /// The server of a web `url`.
+    pub(crate) fn of(&self, url: &Url) -> Arc<Server> {
+        let name = &url[Position::BeforeHost..Position::AfterPort];
+        let mut all = self.all.lock();
+        if let Some(server) = all.get(name) {
+            return Arc::clone(server);
+        }
+        if all.len() >= MAX_SERVERS {
+            let (now, has_room) = (Instant::now(), all.len() < MAX_STRICT_SERVERS);
+            let is_strict = |it: &Server| it.controller.lock().admission.has_limits(now);
+            all.retain(|_, it| Arc::strong_count(it) > 1 || has_room && is_strict(it));
+        }
+        let server = Arc::new(Server {
+            name: name.to_owned(),
+            controller: Mutex::default(),
+            memory: Arc::clone(&self.memory),
+        });
+        all.insert(name.to_owned(), Arc::clone(&server));
+        server
+    }
+
+    pub(crate) fn set_caps(&self, caps: Option<ConnectionCaps>) {
+        *self.caps.write() = caps;
+    }
+
+    /// The lowest cap of any of the `urls` that name one request.
+    pub(crate) fn cap(&self, urls: [&Url; 2]) -> usize {
+        let caps = self.caps.read();
+        let found = caps.iter().flat_map(|cap_of| urls.map(cap_of)).flatten();
+        found.min().unwrap_or(usize::MAX)
+    }
+}
+
+impl fmt::Debug for Servers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Servers(…)")
+    }
+}
+
+/// What is known of one server.
+pub(crate) struct Server {
+    name: String,
+    controller: Mutex<Controller<oneshot::Sender<Permit>>>,
+    memory: Arc<Memory>,
+}
+
+impl Server {
+    /// Whether further connections are known to pay, while few reads are under way.
+    pub(crate) fn pays(&self) -> bool {
+        self.controller.lock().rates.pays(Instant::now())
+    }
+
+    /// When the server last sent a byte of any body.
+    pub(crate) fn heard(&self) -> Option<Instant> {
+        self.controller.lock().rates.heard
+    }
+
+    /// Notes that an object store gives this server's content.
+    pub(crate) fn note_store(&self) {
+        self.controller.lock().is_store = true;
+    }
+
+    /// The time after which the first byte of a range that does not begin its file is late.
+    pub(crate) fn range_patience(&self) -> Duration {
+        self.controller
+            .lock()
+            .range_patience()
+            .unwrap_or(Duration::MAX)
+    }
+
+    /// Notes that such a byte is late, so that the server may be a cache that lacks the file.
+    pub(crate) fn note_late_range(&self) {
+        self.controller.lock().on_late_range(Instant::now());
+    }
+
+    /// How long such a cache may take to reach `offset`. It is zero if the server does not seem to be one.
+    pub(crate) fn time_to_reach(&self, offset: u64) -> Duration {
+        self.controller.lock().time_to_reach(Instant::now(), offset)
+    }
+}

@@ -1,0 +1,178 @@
+//! Measures all responses of one server together, once they have left TCP's slow start.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::levels::{Finding, LevelTimes, Levels, Sample, Width, level_of};
+
+/// The rates are forgotten after a pause of this length, because the next file may be served differently.
+const FORGET_AFTER: Duration = Duration::from_secs(1);
+/// For this long, each response that needs a new connection delays the first measurement.
+const COLD_TIME: Duration = Duration::from_secs(1);
+/// TCP's slow start is taken to last at least this many response times, within the bounds below.
+const WARM_UP_LATENCIES: u32 = 5;
+const MIN_WARM_UP: Duration = Duration::from_millis(50);
+const MAX_WARM_UP: Duration = Duration::from_millis(700);
+/// After that, it lasts while each response time brings a quarter more bytes than the one before, for at most this many.
+const MAX_ROUNDS: u32 = 16;
+const MAX_ROUND: Duration = Duration::from_millis(400);
+/// With more reads than this, none tries a second request.
+pub(super) const MAX_READS_ON_TRIAL: usize = 64;
+
+/// When a response last brought bytes, and [`Rates::times`] then.
+pub(super) type LastBytes = (Instant, LevelTimes);
+
+#[derive(Debug, Default)]
+pub(super) struct Rates {
+    samples: Samples,
+    /// The number of long reads.
+    pub(super) reads: usize,
+    /// The number of responses that have sent bytes.
+    flowing: u32,
+    /// The time for which their number has been at each level.
+    times: LevelTimes,
+    /// The end of the last sample.
+    sampled: Option<Instant>,
+    /// When the server last sent a byte of any body.
+    pub(super) heard: Option<Instant>,
+    /// The usual time from a request to its head.
+    latency: Option<Duration>,
+}
+
+#[derive(Debug, Default)]
+struct Samples {
+    levels: Levels,
+    /// All samples, which give a first guess.
+    total: Sample,
+    began: Option<Instant>,
+    /// The most responses at once, whose connections later ones reuse.
+    connections: u32,
+    warm_up: Option<WarmUp>,
+}
+
+/// The time in which the rate says nothing about the server.
+#[derive(Debug, Clone, Copy)]
+struct WarmUp {
+    /// Its earliest end.
+    end: Instant,
+    round: Duration,
+    rounds: u32,
+    round_began: Instant,
+    bytes: u64,
+    /// The bytes per second of the round before.
+    last_rate: Option<u128>,
+}
+
+impl WarmUp {
+    /// Adds bytes. Returns whether it goes on.
+    fn goes_on(&mut self, now: Instant, bytes: u64) -> bool {
+        let time = now - self.round_began;
+        self.bytes += bytes;
+        if time < self.round {
+            return true;
+        }
+        let rate = u128::from(std::mem::take(&mut self.bytes)) * 1_000_000 / time.as_micros();
+        let before = self.last_rate.replace(rate);
+        (self.round_began, self.rounds) = (now, self.rounds + 1);
+        let grows = before.is_none_or(|it| rate > it + it / 4) && self.rounds < MAX_ROUNDS;
+        grows || now < self.end
+    }
+}
+
+impl Rates {
+    pub(super) fn latency(&self) -> Duration {
+        self.latency.unwrap_or_default()
+    }
+
+    /// Returns `None` until a level counts.
+    pub(super) fn finding(&self, now: Instant) -> Option<Finding> {
+        self.samples.levels.finding(now)
+    }
+
+    /// The bytes per second of one response so far, or zero.
+    pub(super) fn guess(&self) -> u64 {
+        self.samples.total.rate_of_each()
+    }
+
+    /// Whether further connections are known to pay, while few reads are under way.
+    pub(super) fn pays(&mut self, now: Instant) -> bool {
+        self.advance(now);
+        let width = self.finding(now).map(|it| it.width);
+        self.flowing as usize <= MAX_READS_ON_TRIAL
+            && matches!(width, Some(Width::Growing(_) | Width::Settled(_)))
+    }
+
+    /// Records the time since the last sample.
+    pub(super) fn advance(&mut self, now: Instant) {
+        let time = now - self.sampled.unwrap_or(now);
+        if self.flowing > 0 {
+            self.sampled = Some(now);
+            let level = level_of(self.flowing);
+            self.times[level] += time;
+            self.add(now, level, Sample::of_time(self.flowing, time));
+        } else if self.reads == 0 && time > FORGET_AFTER + self.latency() {
+            (self.samples, self.sampled) = Default::default();
+        }
+    }
+
+    /// Records that a head has come after this time.
+    pub(super) fn on_head(&mut self, took: Duration) {
+        self.latency = Some((self.latency.unwrap_or(took) * 7 + took) / 8);
+    }
+
+    /// Records bytes of the response whose `last` ones are given.
+    pub(super) fn on_bytes(&mut self, now: Instant, last: &mut Option<LastBytes>, bytes: usize) {
+        self.heard = Some(now);
+        self.advance(now);
+        let Some((then, before)) = last.replace((now, self.times)) else {
+            return self.begin_flow(now);
+        };
+        if now == then {
+            let level = level_of(self.flowing);
+            self.add(now, level, Sample::of_bytes(bytes, Duration::ZERO));
+        }
+        // The bytes belong to the levels at which they were on their way.
+        let (gap, sample) = (now - then, Sample::of_bytes(bytes, now - then));
+        for (level, before) in before.into_iter().enumerate() {
+            let time = self.times[level].saturating_sub(before);
+            if !time.is_zero() {
+                self.add(now, level, sample.part(time.div_duration_f64(gap)));
+            }
+        }
+        let warm_up = &mut self.samples.warm_up;
+        warm_up.take_if(|it| !it.goes_on(now, bytes as u64));
+    }
+
+    /// Records the end of a response that has sent bytes.
+    pub(super) fn on_end(&mut self, now: Instant) {
+        self.advance(now);
+        self.flowing -= 1;
+    }
+
+    fn add(&mut self, now: Instant, level: usize, sample: Sample) {
+        let samples = &mut self.samples;
+        samples.total = samples.total.plus(sample);
+        if samples.warm_up.is_none() {
+            samples.levels.add(now, level, sample);
+        }
+    }
+
+    fn begin_flow(&mut self, now: Instant) {
+        (self.flowing, self.sampled) = (self.flowing + 1, Some(now));
+        let (latency, samples) = (self.latency(), &mut self.samples);
+        let is_cold = now - *samples.began.get_or_insert(now) < COLD_TIME;
+        let is_new = self.flowing > samples.connections;
+        samples.connections = samples.connections.max(self.flowing);
+        if is_cold && is_new && samples.levels.finding(now).is_none() {
+            samples.warm_up = Some(WarmUp {
+                end: now + (latency * WARM_UP_LATENCIES).clamp(MIN_WARM_UP, MAX_WARM_UP),
+                round: latency.clamp(MIN_WARM_UP / 2, MAX_ROUND),
+                rounds: 0,
+                round_began: now,
+                bytes: 0,
+                last_rate: None,
+            });
+        }
+    }
+}
