@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 
 /// A file that has been read from a pack, and verified.
 pub(crate) struct Unpacked {
-    /// The pack and its version.
-    pub(crate) from: (TaskId, VersionId),
+    /// The pack and its version, unless that has failed.
+    pub(crate) from: Option<(TaskId, VersionId)>,
     pub(crate) task: TaskId,
     pub(crate) meta: Meta,
     pub(crate) about: About,

@@ -1,7 +1,8 @@
 //! Gets the files of a pack side by side, with one caller's credentials, and compares each with the listing.
 //!
-//! Any file that fails ends the read for good. The caller then asks for the files one by one, and those downloads have
-//! the patience, the fallbacks and the messages.
+//! A file that fails ends the read for good. The files that the source has sent become tasks of their own, so that it
+//! need not send them again. The caller then asks for the files one by one, and those downloads have the patience, the
+//! fallbacks and the messages.
 //!
 //! A download may read its pack several times, above all if the cache turns out to have no room. The reader therefore
 //! keeps the files until the download ends, so that the source sends each only once.
@@ -21,10 +22,10 @@ use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
 use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::digests::digest_of;
-use super::reuse;
+use super::{reuse, unpack};
 use crate::answers::Content;
 use crate::driver::Command;
 use crate::ops::Operations;
@@ -35,12 +36,12 @@ pub(super) const TURNS: usize = 3;
 const AUTHORIZATION_LIFETIME: Duration = Duration::from_mins(1);
 /// How long a pack waits for its turn.
 const TURN_TIMEOUT: Duration = Duration::from_mins(1);
-/// How many files of a pack are requested at once.
+/// How many files of a pack wait for their store's controller, or are being read.
 const FILES_AT_ONCE: usize = 32;
-/// The pauses before further requests for a file.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
-/// A busy store that asks for a longer pause ends the read.
-const MAX_BUSY_PAUSE: Duration = Duration::from_secs(2);
+/// Up to this many failed files are their own trouble, so the others are still read.
+const MAX_FAILED_FILES: usize = 8;
+/// How often a file is requested again after its body has broken off. The source's reader repeats all up to the head.
+const MAX_BROKEN_BODIES: usize = 2;
 /// How many files are tried in the search for a private one.
 const MAX_WITNESSES: usize = 3;
 
@@ -88,6 +89,11 @@ impl PackReader for Reader {
 fn gives_up(what: &str) -> SourceFailure {
     let what = format!("{what}, so the files of this pack come one by one");
     SourceFailure::Final { what }
+}
+
+fn broken_body() -> SourceFailure {
+    let what = "a response has ended early".to_owned();
+    SourceFailure::Transient { what }
 }
 
 /// Asks the store again about `files` that it has refused to the caller of this `request` for their folder.
@@ -187,22 +193,41 @@ impl Reader {
                 asks.push((index, file, wants_bytes));
             }
         }
-        let mut answers = stream::FuturesUnordered::new();
+        // If a file fails that no host has, no other need be authorized.
+        asks.sort_by_key(|(.., wants_bytes)| !wants_bytes);
+        let (mut answers, mut failures) = (stream::FuturesUnordered::new(), Vec::new());
         let mut asks = asks.into_iter();
         loop {
-            for (index, file, wants_bytes) in asks.by_ref().take(FILES_AT_ONCE - answers.len()) {
+            let free = FILES_AT_ONCE - answers.len();
+            let is_needed = |it: &(_, _, bool)| it.2 || failures.is_empty();
+            for (index, file, wants_bytes) in asks.by_ref().filter(is_needed).take(free) {
                 let asking = store.ask(file, wants_bytes);
                 answers.push(async move { (index, wants_bytes, asking.await) }.boxed());
             }
             let Some((index, has_bytes, answer)) = answers.next().await else {
                 break;
             };
-            let found = answer?;
+            let found = match answer {
+                Ok(found) => found,
+                Err(failure) => {
+                    failures.push(failure);
+                    if failures.len() <= MAX_FAILED_FILES {
+                        continue;
+                    }
+                    break;
+                }
+            };
             freshness = sooner(freshness, found.freshness);
             are_public[index] = found.is_public;
             if has_bytes {
                 files[index] = Some(found);
             }
+        }
+        drop(answers);
+        if !failures.is_empty() {
+            let files = (&self.tasks[..], &*files);
+            Box::pin(unpack::salvage(node, pack, files, is_anonymous)).await;
+            return Err(failures.swap_remove(0));
         }
         let is_public = is_anonymous && !are_public.contains(&false);
         let mut bytes = BytesMut::new();
@@ -263,33 +288,26 @@ impl Store<'_> {
 
     /// Asks for a file's bytes, or else only whether the caller gets its version.
     async fn ask(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
-        let mut pauses = RETRY_PAUSES.into_iter();
-        loop {
-            let asked = Instant::now();
-            let outcome = self.once(file, wants_bytes).await;
-            if let Some(file) = self.note(file, asked, &outcome) {
-                let _ = self.node.commands.send(Command::Publish(file)).await;
-            }
-            match outcome {
-                // No caller can get such a pack, so no other host need try.
-                Err(SourceFailure::Changed) => return Err(SourceFailure::NotFound),
-                Err(failure @ SourceFailure::Transient { .. }) => {
-                    let pause = pauses.next();
-                    sleep(pause.ok_or_else(|| gives_up(&failure.to_string()))?).await;
-                }
-                Err(failure @ SourceFailure::Busy { retry_after_ms, .. }) => {
-                    let asked = Duration::from_millis(retry_after_ms);
-                    let pause = pauses.next().filter(|_| asked <= MAX_BUSY_PAUSE);
-                    sleep(
-                        pause
-                            .ok_or_else(|| gives_up(&failure.to_string()))?
-                            .max(asked),
-                    )
-                    .await;
-                }
-                outcome => return outcome,
+        let asked = Instant::now();
+        let mut outcome = self.once(file, wants_bytes).await;
+        for _ in 0..MAX_BROKEN_BODIES {
+            if outcome.as_ref().is_err_and(|it| *it == broken_body()) {
+                outcome = self.once(file, wants_bytes).await;
             }
         }
+        if let Some(file) = self.note(file, asked, &outcome) {
+            let _ = self.node.commands.send(Command::Publish(file)).await;
+        }
+        outcome.map_err(|failure| match failure {
+            // No caller can get such a pack, so no other host need try.
+            SourceFailure::Changed => SourceFailure::NotFound,
+            SourceFailure::Transient { .. } | SourceFailure::Busy { .. } => {
+                gives_up(&failure.to_string())
+            }
+            SourceFailure::Refused { .. }
+            | SourceFailure::NotFound
+            | SourceFailure::Final { .. } => failure,
+        })
     }
 
     /// Notes the store's answer about a file. Returns its task if the copies of that must become public.
@@ -325,7 +343,7 @@ impl Store<'_> {
         request.url = file.url(&request.url);
         let request = request.for_source(extent, self.limits.to_vec());
         let public = Arc::<AtomicBool>::default();
-        let request = request.with_public_flag(Arc::clone(&public));
+        let request = request.with_public_flag(Arc::clone(&public)).with_repeats();
         let mut read = self.node.sources.source().fetch(request);
         let (mut found, mut checksum, mut bytes) = (None, None, BytesMut::new());
         loop {
@@ -356,14 +374,16 @@ impl Store<'_> {
                     }
                     bytes.extend_from_slice(&more);
                 }
+                Some(SourceEvent::End(Err(SourceFailure::Transient { .. }))) if found.is_some() => {
+                    return Err(broken_body());
+                }
                 Some(SourceEvent::End(end)) => break end.map(drop)?,
                 None => return Err(gives_up("the node is stopping")),
             }
         }
         let is_whole = !wants_bytes || bytes.len() as u64 == file.length;
         let Some((is_public, freshness)) = found.filter(|_| is_whole) else {
-            let what = "a response has ended early".to_owned();
-            return Err(SourceFailure::Transient { what });
+            return Err(broken_body());
         };
         if checksum
             .iter()

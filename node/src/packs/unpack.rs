@@ -11,7 +11,7 @@ use dfnode_api::policy::plain;
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::authority;
-use dfnode_source::pack::PackedFile;
+use dfnode_source::pack::{Pack, PackedFile};
 use dfnode_store::loose::Room;
 use dfnode_store::packs::{InPack, Table};
 use dfnode_store::whole_digest::Algorithm;
@@ -25,6 +25,7 @@ use tracing::warn;
 use url::Url;
 
 use super::digests::digest_of;
+use super::reader::Found;
 use crate::driver::Command;
 use crate::ops::{OpError, Operations};
 use crate::unpacker::Unpacked;
@@ -161,22 +162,58 @@ async fn enter(node: &Operations, store: &Store, found: &InPack) -> Option<Pin> 
         .read_bytes(pack.task, &pack.meta, found.range())
         .await?;
     let unpacked = Unpacked {
-        from: (pack.task, pack.meta.version),
+        from: Some((pack.task, pack.meta.version)),
         task,
         meta: file.meta(pack.meta.public)?,
-        about: About {
-            url: Some(plain(&url)),
-            // A block of this digest must still find the file.
-            digest: digest_of(&bytes, Algorithm::Sha256),
-            credentialed: !pack.meta.public,
-            authorities: [authority(&url)].into(),
-            validated_at_ms: found.table.listed_at_ms,
-        },
+        about: about(&url, &bytes, pack.meta.public, found.table.listed_at_ms),
         bytes,
     };
     let command = |reply| Command::Unpack(Box::new(unpacked), reply);
     node.ask_driver(command).await.ok()??;
     Some(in_use)
+}
+
+fn about(url: &Url, bytes: &[u8], is_public: bool, validated_at_ms: u64) -> About {
+    About {
+        url: Some(plain(url)),
+        // A block of this digest must still find the file.
+        digest: digest_of(bytes, Algorithm::Sha256),
+        credentialed: !is_public,
+        authorities: [authority(url)].into(),
+        validated_at_ms,
+    }
+}
+
+/// Makes tasks of those `files` of a failed pack that the source has sent. Only an anonymous caller's can be public.
+pub(super) async fn salvage(
+    node: &Operations,
+    pack: &Pack,
+    (tasks, files): (&[TaskId], &[Option<Found>]),
+    is_anonymous: bool,
+) -> Option<()> {
+    let (store, mut entered) = (store_of(node)?, Vec::new());
+    for ((file, &task), found) in pack.files.iter().zip(tasks).zip(files) {
+        let Some((found, sent)) = found.as_ref().and_then(|it| Some((it, it.sent?))) else {
+            continue;
+        };
+        let (url, is_public) = (file.url(&pack.folder), is_anonymous && found.is_public);
+        let sent_ms = store.clock().before(sent.elapsed());
+        let unpacked = Unpacked {
+            from: None,
+            task,
+            meta: file.meta(is_public)?,
+            about: about(&url, &found.bytes, is_public, sent_ms),
+            bytes: found.bytes.clone(),
+        };
+        let command = |reply| Command::Unpack(Box::new(unpacked), reply);
+        entered.extend(node.ask_driver(command).await.ok()?.map(|()| task));
+    }
+    let settle = move || {
+        for task in entered {
+            store.settle(task, Room::Spare);
+        }
+    };
+    spawn_blocking(settle).await.ok()
 }
 
 /// Returns whether the pack is gone, or `None` if the node is stopping.

@@ -26,12 +26,17 @@ impl Tasks {
         } = file;
         let (context, version) = (self.context.clone(), meta.version);
         let (store, clock) = (&context.store, context.store.clock());
+        let inherit = |machines: &mut Machines| {
+            if let Some(from) = from {
+                machines.access.inherit(from, (task, version));
+            }
+        };
         if let Some(stored) = store.summary(task) {
             let is_same = stored.meta.version == version;
             let is_later =
                 clock.age_of(stored.about.validated_at_ms) < clock.age_of(about.validated_at_ms);
             if is_same && stored.is_whole() || !is_same && is_later {
-                machines.access.inherit(from, (task, version));
+                inherit(machines);
                 return Some(());
             }
         }
@@ -71,7 +76,7 @@ impl Tasks {
             used_at_ms: dfnode_base::ambient::unix_millis(),
         };
         self.restore(now, machines, stored);
-        machines.access.inherit(from, (task, version));
+        inherit(machines);
         // Otherwise an outage would fail the task, whatever grants its callers have.
         machines.tracker.note_authorized(&task);
         machines.tracker.register_held(now, &task);

@@ -78,8 +78,37 @@ fn a_failed_pack_and_its_bytes_are_counted() {
     let other = vec![0; folder.content(FILES - 1).len()];
     folder.store.list_as(&format!("data/set/{last}"), &other);
     folder.get(a, None, "out");
-    assert!(from_source(a) > folder.bytes());
+    assert_eq!(from_source(a), folder.bytes());
     assert_eq!(metric(a, "dfnode_download_failures"), 1);
+}
+
+#[test]
+fn a_refused_object_costs_no_second_copy_of_its_pack() {
+    let cluster = Cluster::start(&[""; 3]);
+    let (nodes, mut folder) = (
+        cluster.each::<3>().each_ref(),
+        Folder::new(&cluster, &["ann"]),
+    );
+    let refused = name(FILES - 5);
+    folder.put(&refused, &["nobody"]);
+    let get = |node| {
+        let done = get_as(node, Some("ann"), &[URL, "-o", "out"]);
+        assert_eq!(done.code, SOURCE_REFUSED, "{done:#?}");
+        assert_eq!(folder.missing(node, "out"), [refused.as_str()]);
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| get(nodes[0]));
+        get(nodes[1]);
+    });
+    get(nodes[2]);
+    let sent: u64 = nodes.map(|it| cluster.source.bytes_to(it)).iter().sum();
+    assert!(sent <= folder.bytes() * 21 / 20, "{sent}");
+    // The files that were kept stay private.
+    let neighbour = url_of(FILES - 6);
+    for user in [None, Some("eve")] {
+        let done = get_as(nodes[0], user, &[&neighbour, "-o", "stolen"]);
+        assert_eq!(done.code, SOURCE_REFUSED, "{done:#?}");
+    }
 }
 
 #[test]
