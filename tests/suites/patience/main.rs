@@ -9,9 +9,12 @@
 //! containerd, docker or `hf` plays it alone, in a time T. Then `get`, a pin, or that client through the proxy must get
 //! the same version within 2 T + 10 s.
 //!
+//! A third as many further stories, from seed 1,000,000 on, have a server of some [`strictness`] instead: a limit on
+//! connections, a quota that renews, or a cold cache. Their files have up to 34 MB, so that reads widen.
+//!
 //! Up to three whole daemons share one thread. Their clock jumps to the next timer when all sockets and threads are
 //! quiet. The kernel's timers are not simulated: TCP keepalive never fires, and the clock does not wait for bytes that
-//! the kernel holds back. Files have at most 5 MB, and the rates are low to match. `get` and `pin` are requests on the
+//! the kernel holds back. Other files have at most 5 MB, and the rates are low to match. `get` and `pin` are requests on the
 //! control socket, without the commands' own code.
 //!
 //! A violation prints its seed, its story and the command that replays it. The seed does not fix the nodes' own random
@@ -43,6 +46,7 @@ mod play;
 mod server;
 mod sources;
 mod story;
+mod strictness;
 mod world;
 
 use std::collections::BTreeSet;
@@ -62,7 +66,7 @@ use tokio::time::timeout;
 use tracing_subscriber::fmt::format::Writer;
 
 use crate::play::{Verdict, play};
-use crate::story::Story;
+use crate::story::{FIRST_STRICT_SEED, Story};
 
 /// Makes this program a player, which reads seeds and writes verdicts. The clock needs a process to itself.
 const PLAYER: &str = "DFNODE_PATIENCE_PLAYER";
@@ -101,6 +105,7 @@ fn dfnode_keeps_up_with_the_plain_client() {
     let mut seeds: BTreeSet<_> = (start..start + runs).collect();
     if first.is_none() {
         seeds.extend(RARE_STORIES);
+        seeds.extend((FIRST_STRICT_SEED..).take(usize::try_from(runs / 3).unwrap()));
     }
     let runs = seeds.len();
     let seeds = Mutex::new(seeds);

@@ -1,6 +1,7 @@
 //! Plays a story twice, each time in a world of its own: with the plain client, and with dfnode.
 
 use std::future::pending;
+use std::iter::repeat;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +44,9 @@ pub(crate) fn play(story: &Story) -> Verdict {
     let (runtime, network) = new_world();
     let plain = runtime.block_on(without_dfnode(&network));
     drop(runtime);
-    let folder = folder();
+    let (folder, ledger) = (folder(), Arc::clone(&network.0.ledger));
     let (runtime, network) = new_world();
+    network.0.ledger.adopt_quotas(&ledger);
     let judged = runtime.block_on(with_dfnode(&network, folder.path(), plain));
     Verdict {
         plain_succeeds: plain.is_some(),
@@ -70,10 +72,10 @@ async fn without_dfnode(network: &Network) -> Option<Duration> {
     world.state.lock().is_published = true;
     world.state.lock().has_faults = true;
     world.reach(Stage::Call);
-    let delivery = Box::pin(clients::download(network, NAME, None))
-        .await
-        .ok()?;
-    assert_eq!(delivery.got, Got::Current);
+    for name in world.story.names(NAME) {
+        let delivery = Box::pin(clients::download(network, &name, None)).await;
+        assert_eq!(delivery.ok()?.got, Got::Current);
+    }
     Some(start.elapsed())
 }
 
@@ -86,12 +88,12 @@ async fn with_dfnode(
     let (world, story) = (&network.0, &network.0.story);
     let hosts = timeout(PREPARATION_TIMEOUT, Box::pin(prepare(network, folder))).await??;
     let (callers, peer) = hosts.split_at(story.callers);
-    let call = async |host: &Host| {
+    let call = async |(host, name): (&Host, &String)| {
         let (start, limit) = (Instant::now(), bound(plain.unwrap_or_default()) + OVERTIME);
         let outcome = if story.is_pin {
-            timeout(limit, Box::pin(host.pin(NAME, callers))).await
+            timeout(limit, Box::pin(host.pin(name, callers))).await
         } else {
-            timeout(limit, Box::pin(host.download(NAME))).await
+            timeout(limit, Box::pin(host.download(name))).await
         };
         info!("the call has ended");
         judge(
@@ -105,7 +107,9 @@ async fn with_dfnode(
         info!("dfnode's callers call");
         world.reach(Stage::Call);
         let calling = if story.is_pin { &callers[..1] } else { callers };
-        join_all(calling.iter().map(&call))
+        let names = story.names(NAME);
+        let calls = calling.iter().flat_map(|host| repeat(host).zip(&names));
+        join_all(calls.map(&call))
             .await
             .into_iter()
             .flatten()
@@ -145,7 +149,7 @@ async fn prepare(network: &Network, folder: &Path) -> Result<Vec<Host>> {
     let (world, story) = (&network.0, &network.0.story);
     let mut limits = vec![story.limit; story.callers];
     limits.extend(story.peer.map(|peer| match peer {
-        Peer::Holder | Peer::HolderBehindLink(_) => story.limit,
+        Peer::Holder | Peer::HolderBehindLink(_) | Peer::Idle => story.limit,
         Peer::HolderWithLimit(rate) | Peer::ReaderWithLimit(rate) => Some(rate),
     }));
     let mut hosts = Vec::new();
@@ -176,7 +180,7 @@ async fn prepare(network: &Network, folder: &Path) -> Result<Vec<Host>> {
     }
     if story
         .peer
-        .is_some_and(|peer| !matches!(peer, Peer::ReaderWithLimit(_)))
+        .is_some_and(|peer| !matches!(peer, Peer::ReaderWithLimit(_) | Peer::Idle))
     {
         hosts[story.callers].download(NAME).await?;
         sleep(Duration::from_secs(1)).await;

@@ -4,6 +4,7 @@ use std::future::pending;
 use std::io;
 use std::sync::{Arc, LazyLock};
 
+use bytes::Bytes;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -14,6 +15,7 @@ use tracing::info;
 
 use crate::sources::{self, Reply, Request};
 use crate::story::Stage;
+use crate::strictness::Pace;
 use crate::world::World;
 
 pub(crate) const NAMES: [&str; 5] = [
@@ -85,18 +87,46 @@ async fn converse(world: &World, stream: TcpStream, is_former: bool) -> io::Resu
         }
         world.link().await;
         let is_current = !is_former && world.state.lock().is_published;
-        let reply = sources::answer(world, &world.versions[usize::from(is_current)], request);
+        let (strictness, server) = (world.story.strictness, request.header("host").unwrap());
+        let place = strictness.map(|it| world.ledger.admit(it.rule, server));
+        let reply = match place {
+            Some(Err(status)) => Reply::new(status, Bytes::new()),
+            _ => sources::answer(world, &world.versions[usize::from(is_current)], request),
+        };
         world.pass(Stage::Head).await;
         for stage in &reply.stages {
             world.pass(*stage).await;
         }
         info!(port, "status {}", reply.status);
         stream.write_all(reply.head().as_bytes()).await?;
-        if request.method() != "HEAD" {
+        let is_content = reply.stages.contains(&Stage::ContentHead) && request.method() != "HEAD";
+        if let Some(how) = strictness.filter(|_| is_content) {
+            let pace = Pace::new(&world.ledger, how, request.path(), reply.whole.len());
+            send_paced(pace, &reply, &mut stream).await?;
+        } else if request.method() != "HEAD" {
             send_body(world, &reply, stream.get_mut()).await?;
         }
         stream.flush().await?;
     }
+}
+
+/// Ends as soon as the client leaves, as a real server frees its place.
+async fn send_paced(
+    mut pace: Pace,
+    reply: &Reply,
+    stream: &mut BufReader<TlsStream<TcpStream>>,
+) -> io::Result<()> {
+    let mut rest = reply.range.clone();
+    while !rest.is_empty() {
+        stream.flush().await?;
+        let chunk = tokio::select! {
+            chunk = pace.next(&rest) => chunk,
+            _ = stream.fill_buf() => return Err(io::ErrorKind::ConnectionReset.into()),
+        };
+        rest.start = chunk.end;
+        stream.write_all(&reply.whole[chunk]).await?;
+    }
+    Ok(())
 }
 
 async fn send_body(

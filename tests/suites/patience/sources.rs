@@ -49,7 +49,7 @@ impl Reply {
         format!("HTTP/1.1 {status} \r\n{headers}content-length: {length}\r\n\r\n")
     }
 
-    fn new(status: u16, whole: Bytes) -> Self {
+    pub(crate) fn new(status: u16, whole: Bytes) -> Self {
         Self {
             status,
             range: 0..whole.len(),

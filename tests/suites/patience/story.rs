@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use dfnode_tracker::Rng;
 
+use crate::strictness::{Rule, Strictness};
+
 pub(crate) const KIB: usize = 1024;
+/// From this seed on, stories have strict servers.
+pub(crate) const FIRST_STRICT_SEED: u64 = 1_000_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Story {
@@ -26,6 +30,7 @@ pub(crate) struct Story {
     pub(crate) limit: Option<usize>,
     pub(crate) peer: Option<Peer>,
     pub(crate) faults: Vec<Fault>,
+    pub(crate) strictness: Option<Strictness>,
 }
 
 /// The plain client. `get` takes curl's place, and the others use the node's proxy.
@@ -59,6 +64,8 @@ pub(crate) enum Peer {
     HolderBehindLink(usize),
     /// It begins to read the source a second before the call.
     ReaderWithLimit(usize),
+    /// It has nothing and wants nothing.
+    Idle,
 }
 
 /// Faults begin with the call.
@@ -124,7 +131,11 @@ impl Story {
             limit: None,
             peer: None,
             faults: Vec::new(),
+            strictness: None,
         };
+        if seed >= FIRST_STRICT_SEED {
+            return story.with_strict_servers(rng);
+        }
         let rate = *rng.pick(&[32, 32, 64, 128]) * KIB;
         let faults = match rng.below(24) {
             0 => {
@@ -163,6 +174,33 @@ impl Story {
             }
         }
         story
+    }
+
+    fn with_strict_servers(mut self, rng: &mut Rng) -> Self {
+        // A pull needs up to three renewals of the tightest quota, because the node asks whether the image is public.
+        let is_pull = matches!(self.client, Client::Containerd | Client::Docker);
+        let window = Duration::from_secs(*rng.pick(&[1, 2, if is_pull { 3 } else { 5 }]));
+        let rule = match rng.below(3) {
+            0 => Rule::Connections(*rng.pick(&[1, 1, 2, 4]), *rng.pick(&[429, 503])),
+            1 => Rule::Quota(window, rng.index(3)),
+            _ => Rule::ColdCache,
+        };
+        let has_files = self.client == Client::Curl && !self.is_pin;
+        let files = if has_files { *rng.pick(&[1, 3, 8]) } else { 1 };
+        let megabytes = *rng.pick(&[1, 6, if files > 3 { 1 } else { 32 }]);
+        self.bytes += megabytes * KIB * KIB;
+        let rate = self.bytes / *rng.pick(&[2, 15, 40]);
+        self.strictness = Some(Strictness { rule, rate, files });
+        (self.callers, self.past) = (1, Past::Cold);
+        self.peer = *rng.pick(&[None, Some(Peer::Idle)]);
+        self
+    }
+
+    /// The names of the files, the image or the model.
+    pub(crate) fn names(&self, first: &str) -> Vec<String> {
+        let further = 1..self.strictness.map_or(1, |it| it.files);
+        let further = further.map(|index| format!("{first}{index}"));
+        [first.to_owned()].into_iter().chain(further).collect()
     }
 
     /// How long `stage` takes each time.

@@ -1,6 +1,7 @@
 //! The state of one side's surroundings: which version the source has, and which faults are in effect.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use tracing::info;
 
 use crate::content::Version;
 use crate::story::{Fault, Stage, Story};
+use crate::strictness::Ledger;
 
 pub(crate) struct World {
     pub(crate) story: Story,
@@ -20,6 +22,7 @@ pub(crate) struct World {
     pub(crate) restarts: Notify,
     /// The stores commit nothing while this is locked.
     pub(crate) commits: tokio::sync::Mutex<()>,
+    pub(crate) ledger: Arc<Ledger>,
 }
 
 #[derive(Default)]
@@ -36,6 +39,7 @@ impl World {
     pub(crate) fn new(story: Story, versions: [Version; 2]) -> Self {
         Self {
             commits: tokio::sync::Mutex::new(()),
+            ledger: Arc::default(),
             story,
             versions,
             state: Mutex::default(),
