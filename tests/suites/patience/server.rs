@@ -101,8 +101,8 @@ async fn converse(world: &World, stream: TcpStream, is_former: bool) -> io::Resu
         stream.write_all(reply.head().as_bytes()).await?;
         let is_content = reply.stages.contains(&Stage::ContentHead) && request.method() != "HEAD";
         if let Some(how) = strictness.filter(|_| is_content) {
-            let pace = Pace::new(&world.ledger, how, request.path(), reply.whole.len());
-            send_paced(pace, &reply, &mut stream).await?;
+            let pacing = Pace::new(&world.ledger, how, request.path(), reply.whole.len());
+            send_paced(pacing, &reply, &mut stream).await?;
         } else if request.method() != "HEAD" {
             send_body(world, &reply, stream.get_mut()).await?;
         }

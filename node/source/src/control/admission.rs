@@ -403,7 +403,7 @@ impl<T> Admission<T> {
         {
             self.limits.remove(&oldest);
         }
-        let limit = self.limits.entry(caller).or_insert(Limit {
+        let limit = self.limits.entry(caller).or_insert_with(|| Limit {
             width,
             refused_width: width,
             refused: now,

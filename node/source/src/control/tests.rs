@@ -74,7 +74,7 @@ impl Model {
             refused: self.refused.load(Relaxed),
             is_broken: call.is_broken,
         };
-        let body = Full::new(Bytes::from_static(&[0; 100_000])).map_err(Into::into);
+        let body = Full::new(Bytes::from(vec![0; 100_000])).map_err(Into::into);
         let (mut response, mut by) = (Response::new(body.boxed_unsync()), Responder::Origin);
         if (self.refuses)(&asked) {
             self.refused.fetch_add(1, Relaxed);

@@ -132,8 +132,11 @@ impl Plan<'_> {
         let to = shape.limit.min(from + room).max(from);
         let all = (end - from).div_ceil(bytes);
         let mut count = free.min(if to == end { all } else { (to - from) / bytes });
-        // Each cut wastes a little, so it waits until half of the parts can follow.
-        let half = (shape.requests() as u64).min(shape.window / bytes) / 2;
+        // Each cut wastes a little, so it waits until half of the parts can follow, or some long ones.
+        let mut half = (shape.requests() as u64).min(shape.window / bytes) / 2;
+        if !shape.is_store {
+            half = half.min((BYTES_PER_CUT / 4).div_ceil(bytes));
+        }
         let is_trial = shape.width == Width::Trial && self.parts.len() == 1 && last.is_open();
         let near = if shape.is_wide() {
             shape.window

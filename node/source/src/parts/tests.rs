@@ -572,7 +572,7 @@ async fn a_web_server_gets_about_one_request_for_each_connection() {
     for url in [WEB, DIRECT_LAYER] {
         for (bytes, rate, link, gain) in [
             (70 * MB, 5 * MB, GB, 3),
-            (GB, 2 * MB, GB, 20),
+            (GB, 2 * MB, GB, 25),
             (GB, 5 * MB, 50 * MB, 8),
         ] {
             let scene = Scene {
