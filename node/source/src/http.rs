@@ -151,7 +151,9 @@ impl HttpReader {
     /// The gate to the server of the web `url` for `request`.
     pub(crate) fn gate(&self, url: &Url, request: &ReadRequest, urgency: Urgency) -> Gate {
         let cap = self.servers.cap([url, &request.what.url]);
-        Gate::new(self.servers.of(url), &request.secrets(), cap, urgency)
+        let mut gate = Gate::new(self.servers.of(url), &request.secrets(), cap, urgency);
+        gate.download = request.download;
+        gate
     }
 
     /// Whether a plain GET for this request failed recently.

@@ -276,6 +276,12 @@ impl Source {
         self.http.clients.trusting(cacert)
     }
 
+    /// Whether a request of this [download](ReadRequest::with_download) waits for its turn at its server.
+    #[doc(hidden)]
+    pub fn is_queued(&self, download: &[u8; 32]) -> bool {
+        self.http.servers.is_queued(download)
+    }
+
     /// Applies the operator's limits to the requests that follow.
     #[doc(hidden)]
     pub fn set_connection_caps(&self, caps: Option<ConnectionCaps>) {

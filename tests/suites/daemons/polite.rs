@@ -37,8 +37,10 @@ fn a_table_caps_the_connections_to_its_source() {
     let long = Process::start(&mut long, Path::new(&node.path("long.log")));
     wait_until("the long response", || store.has_stalled());
     store.take_counts();
-    let waiting = node.run(&["get", "s3://spared/short", "--timeout", "2s"]);
-    assert!(waiting.code != Some(0) && store.take_counts().files == 0);
+    let mut short = node.command(&["get", "s3://spared/short", "-o", "first"]);
+    let _short = Process::start(&mut short, Path::new(&node.path("short.log")));
+    node.wait_for_line(&["tasks"], &["spared/short", "a limit"]);
+    assert_eq!(store.take_counts().files, 0);
     node.ok(&["get", "s3://other/short", "-o", "other"]);
     drop(long);
     node.ok(&["get", "s3://spared/short"]);

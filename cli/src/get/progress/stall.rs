@@ -144,7 +144,9 @@ fn explain(
         WaitReason::Source => format!(", {host}"),
         WaitReason::Lease => format!(": another host may be reading {host}"),
         WaitReason::Validation => format!(" by {host}"),
-        WaitReason::Limit => " on the rate or the number of downloads".to_owned(),
+        WaitReason::Limit => {
+            format!(" on the rate, the number of downloads or the connections to {host}")
+        }
         WaitReason::Peers | WaitReason::Room | WaitReason::Unknown | _ => String::new(),
     };
     format!("no new block for {seconds} s; waiting for {reason}{detail}")

@@ -7,6 +7,9 @@
 //! - If it serves none, but this host has lately asked harder than one plain client, a quota may be used up. The caller
 //!   pauses for longer and longer, until such a quota must have been renewed.
 //!
+//! A request that is refused again is checked against a path that the server has just served. If the server still gives
+//! that, the trouble is the request's own.
+//!
 //! Any other refusal is the source's own trouble, and goes to the caller at once, so that the cluster can stand in.
 //!
 //! A limit counts all requests of the host, but binds only the credential that was refused, because a quota may be that
@@ -33,6 +36,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(4);
 /// Most quotas are renewed each minute.
 const QUOTA_WINDOW: Duration = Duration::from_secs(70);
+/// Requests that are refused together, within this time of a success, may have met a rate limit. They wait as long again.
+const BURST_TIME: Duration = Duration::from_secs(3);
 /// A request that is refused this often within its limit, while others are served, has a fault of its own.
 const MAX_STRIKES: u32 = 4;
 /// The same for a quota, where each success costs several refusals of whichever requests are next.
@@ -142,8 +147,8 @@ struct Limit {
     /// The width at the last refusal.
     refused_width: usize,
     refused: Instant,
-    /// When a request was last refused while others were served.
-    crowded: Option<Instant>,
+    /// Until when a refusal may mean that this host has used up a quota.
+    quota_until: Instant,
     /// The probes of new requests, and of those that were refused before. One broken file thus delays no other.
     probes: [Probes; 2],
     paused_until: Instant,
@@ -390,6 +395,14 @@ impl<T> Admission<T> {
             || served.last_end > Some(since)
     }
 
+    /// Ends the pauses of `caller`, because they came from a request that the server refuses for its own sake.
+    pub(super) fn forgive(&mut self, now: Instant, caller: u64) {
+        if let Some(limit) = self.limits.get_mut(&caller) {
+            (limit.paused_until, limit.pause) = (now, Duration::ZERO);
+            limit.probes = [Probes::new(now); 2];
+        }
+    }
+
     /// Allows `caller` no more than so many open requests, or else than are open now.
     pub(super) fn narrow(&mut self, now: Instant, caller: u64, width: Option<usize>) {
         self.restrict(now, caller, width.unwrap_or(self.open));
@@ -407,7 +420,7 @@ impl<T> Admission<T> {
             width,
             refused_width: width,
             refused: now,
-            crowded: None,
+            quota_until: now,
             probes: [Probes::new(now); 2],
             paused_until: now,
             pause: Duration::ZERO,
@@ -442,10 +455,13 @@ impl<T> Admission<T> {
             return Verdict::Fail;
         }
         let is_crowded = self.is_crowded(now, (responder, slot.admitted), heard);
-        let crowded = self.limit(now, caller).and_then(|it| it.crowded);
+        let quota_until = self.limit(now, caller).map(|it| it.quota_until);
+        let is_burst = slot.level > 1 && is_within(now, self.last_served, BURST_TIME);
+        let has_asked_hard =
+            is_burst || quota_until > Some(now) || is_within(now, self.last_optional, QUOTA_WINDOW);
         let may_be_quota = urgency == Urgency::Content
             && matches!(refusal, Refusal::Busy(_, None))
-            && is_within(now, crowded.max(self.last_optional), QUOTA_WINDOW);
+            && has_asked_hard;
         if urgency == Urgency::Prompt || !is_crowded && !may_be_quota {
             return Verdict::Fail;
         }
@@ -462,7 +478,9 @@ impl<T> Admission<T> {
             probes.interval = (probes.interval * 2).min(MAX_PROBE_INTERVAL);
         }
         if serves_others {
-            limit.crowded = Some(now);
+            limit.quota_until = now + QUOTA_WINDOW;
+        } else if is_burst {
+            limit.quota_until = limit.quota_until.max(now + BURST_TIME);
         }
         // A long pause is for the caller to announce.
         if strikes.at_limit > MAX_STRIKES

@@ -1,5 +1,6 @@
 //! Sends a request when its server's controller allows it, and again after a refusal that need not count.
 
+use std::future;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
@@ -26,6 +27,8 @@ const MAX_INSTANT_BYTES: u64 = 16 * 1024;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A [question](Urgency::Question) keeps to a learned limit for this long. Its clients have timeouts of ten seconds and more.
 const MAX_QUESTION_WAIT: Duration = Duration::from_secs(5);
+/// A request fails if it is refused this often in a row while another is served. Once, a place may just have become free.
+const MAX_SINGLED_OUT: u32 = 2;
 /// A connection that fails within this time was turned away. A later failure is a fault of the server or the network.
 const TURNED_AWAY_WITHIN: Duration = Duration::from_secs(2);
 
@@ -45,6 +48,8 @@ pub enum Reply<'a> {
 pub struct Gate {
     pub(super) server: Arc<Server>,
     pub(super) applicant: Applicant,
+    /// The download that its requests belong to, or zeros.
+    pub(crate) download: [u8; 32],
     place: Mutex<Weak<Permit>>,
 }
 
@@ -84,11 +89,24 @@ impl Server {
 }
 
 /// Takes a request out of the queue when it is dropped.
-struct Queued<'a>(&'a Server, u64);
+struct Queued<'a>(&'a Gate, u64);
+
+impl<'a> Queued<'a> {
+    fn new(gate: &'a Gate, id: u64) -> Self {
+        *gate.server.queued.lock().entry(gate.download).or_default() += 1;
+        Self(gate, id)
+    }
+}
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        self.0.controller.lock().admission.cancel(self.1);
+        let (server, download) = (&self.0.server, &self.0.download);
+        server.controller.lock().admission.cancel(self.1);
+        let mut queued = server.queued.lock();
+        match queued.get_mut(download) {
+            Some(count @ 2..) => *count -= 1,
+            Some(_) | None => _ = queued.remove(download),
+        }
     }
 }
 
@@ -114,6 +132,7 @@ impl Gate {
                 urgency,
                 was_refused: false,
             },
+            download: [0; 32],
             place: Mutex::default(),
         }
     }
@@ -131,6 +150,19 @@ impl Gate {
     pub fn has_served_within(&self, time: Duration) -> bool {
         let last = self.server.controller.lock().admission.last_served;
         last.is_some_and(|at| at.elapsed() < time)
+    }
+
+    /// Notes that the server has given this caller the content at `path`.
+    pub(crate) fn note_served(&self, path: &str) {
+        let (caller, served) = &mut *self.server.served_path.lock();
+        *caller = self.applicant.caller;
+        path.clone_into(served);
+    }
+
+    /// The path that the server has served last, if that was for this caller.
+    pub(crate) fn served_path(&self) -> Option<String> {
+        let (caller, path) = &*self.server.served_path.lock();
+        (*caller == self.applicant.caller && !path.is_empty()).then(|| path.clone())
     }
 
     /// Whether the operator has limited the connections.
@@ -201,7 +233,7 @@ impl Gate {
                 return None;
             }
             let (waker, turn) = oneshot::channel();
-            (Queued(server, admission.enqueue(applicant, waker)), turn)
+            (Queued::new(self, admission.enqueue(applicant, waker)), turn)
         };
         let mut turn = pin!(turn);
         loop {
@@ -226,6 +258,19 @@ impl Gate {
         send: impl Fn() -> F,
         reply: fn(&mut T) -> Reply<'_>,
     ) -> Option<T> {
+        self.send_checked(send, reply, || future::ready(false))
+            .await
+    }
+
+    /// Like [`send`](Self::send). After a repeated refusal, `serves_others` finds out whether the server takes a request for
+    /// the [path that it has served](Self::served_path). If so, it has no limit that this request could wait for.
+    pub(crate) async fn send_checked<T, F: Future<Output = T>, C: Future<Output = bool>>(
+        &self,
+        send: impl Fn() -> F,
+        reply: fn(&mut T) -> Reply<'_>,
+        serves_others: impl Fn() -> C,
+    ) -> Option<T> {
+        let mut singled_out = 0;
         let (began, mut strikes) = (Instant::now(), Strikes::default());
         loop {
             let shared = self.place.lock().upgrade();
@@ -249,7 +294,17 @@ impl Gate {
                 }
                 Reply::Disconnected | Reply::Failed => return Some(outcome),
             };
+            let is_repeated = strikes.has_any();
             if is_nested || self.judge(&permit, &mut strikes, refusal) == Verdict::Fail {
+                return Some(outcome);
+            }
+            if is_repeated && matches!(refusal, Refusal::Busy(Responder::Origin, _)) {
+                let is_singled_out = serves_others().await;
+                singled_out = if is_singled_out { singled_out + 1 } else { 0 };
+            }
+            if singled_out >= MAX_SINGLED_OUT {
+                let admission = &mut self.server.controller.lock().admission;
+                admission.forgive(Instant::now(), self.applicant.caller);
                 return Some(outcome);
             }
             drop(permit);
@@ -310,7 +365,7 @@ impl Gate {
 }
 
 /// Whether a status may mean that the client asks too hard.
-fn is_refusal(status: StatusCode) -> bool {
+pub(crate) fn is_refusal(status: StatusCode) -> bool {
     [
         StatusCode::TOO_MANY_REQUESTS,
         StatusCode::SERVICE_UNAVAILABLE,

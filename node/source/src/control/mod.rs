@@ -31,6 +31,7 @@ use self::controller::Controller;
 pub(crate) use self::controller::MAX_WEB_CONNECTIONS;
 pub(crate) use self::flow::Flow;
 use self::gate::Permit;
+pub(crate) use self::gate::is_refusal;
 pub use self::gate::{Gate, Reply};
 pub(crate) use self::levels::Width;
 use self::share::Memory;
@@ -44,12 +45,16 @@ const MAX_STRICT_SERVERS: usize = 1024;
 /// Returns the operator's limit on the connections for a request with this URL.
 pub type ConnectionCaps = Box<dyn Fn(&Url) -> Option<usize> + Send + Sync>;
 
+/// The number of requests that wait for their turn, for each download that has any.
+type QueuedDownloads = Mutex<BTreeMap<[u8; 32], usize>>;
+
 /// The controllers of all servers.
 #[derive(Default)]
 pub(crate) struct Servers {
     all: Mutex<BTreeMap<String, Arc<Server>>>,
     memory: Arc<Memory>,
     caps: RwLock<Option<ConnectionCaps>>,
+    queued: Arc<QueuedDownloads>,
 }
 
 impl Servers {
@@ -69,9 +74,15 @@ impl Servers {
             name: name.to_owned(),
             controller: Mutex::default(),
             memory: Arc::clone(&self.memory),
+            queued: Arc::clone(&self.queued),
+            served_path: Mutex::default(),
         });
         all.insert(name.to_owned(), Arc::clone(&server));
         server
+    }
+
+    pub(crate) fn is_queued(&self, download: &[u8; 32]) -> bool {
+        self.queued.lock().contains_key(download)
     }
 
     pub(crate) fn set_caps(&self, caps: Option<ConnectionCaps>) {
@@ -97,6 +108,9 @@ pub(crate) struct Server {
     name: String,
     controller: Mutex<Controller<oneshot::Sender<Permit>>>,
     memory: Arc<Memory>,
+    queued: Arc<QueuedDownloads>,
+    /// The caller and the path of the request that was served last.
+    served_path: Mutex<(u64, String)>,
 }
 
 impl Server {

@@ -178,7 +178,7 @@ async fn a_refusal_beside_a_download_waits_only_as_long_as_its_kind_may() {
             is_redirected,
             ..FILE
         };
-        let refused = model.call(SECOND, Call { urgency, ..FILE });
+        let refused = model.call(5 * SECOND, Call { urgency, ..FILE });
         let (is_served, waited) = tokio::join!(model.call(Duration::ZERO, long), refused).1;
         assert!(!is_served && waited < most, "{urgency:?} {waited:?}");
     }
@@ -265,4 +265,12 @@ async fn a_file_that_is_always_refused_delays_no_other() {
         !broken.0 && healthy.0 && healthy.1 < 2 * SECOND,
         "{healthy:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_after_a_listing_waits_for_the_rate_limit() {
+    let model = Model::new(|it| it.served.last().is_some_and(|at| at.elapsed() < SECOND / 5));
+    let lasts = Duration::ZERO;
+    model.call(Duration::ZERO, Call { lasts, ..FILE }).await;
+    assert!(model.crowd(20, Call { lasts, ..FILE }).await.0 >= 19);
 }

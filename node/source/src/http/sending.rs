@@ -7,12 +7,13 @@ use dfnode_http::{RedirectChain, RedirectPolicy, drain};
 use dfnode_tracker::{Extent, SourceFailure};
 use hyper::Method;
 use hyper::header::HeaderMap;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{ParsedResponse, RequestContext};
-use crate::control::{Reply, Responder};
+use super::{ParsedResponse, RequestContext, range_header};
+use crate::control::{Reply, Responder, is_refusal};
 use crate::failure::named_pause;
 use crate::held::Held;
+use crate::is_web;
 use crate::redact::host_of;
 use crate::send::{FinalResponse, Hop, Target, send};
 
@@ -92,7 +93,34 @@ impl RequestContext<'_> {
                 took: asked.elapsed(),
             }
         };
-        self.gate.send(attempt, reply_of).await.ok_or(NO_PLACE)
+        let check = || Box::pin(self.serves_others(start));
+        let sent = self.gate.send_checked(attempt, reply_of, check).await;
+        let sent = sent.ok_or(NO_PLACE)?;
+        let is_served = |last: &FinalResponse| last.response.status().is_success();
+        if !start.has_left_origin && sent.outcome.as_ref().is_ok_and(is_served) {
+            self.gate.note_served(start.url.path());
+        }
+        Ok(sent)
+    }
+
+    /// Whether the web server that has refused the request for `refused` takes one for another path. That has no query,
+    /// which may be a ticket, and only its status matters.
+    async fn serves_others(&self, refused: &Target) -> bool {
+        let path = self.gate.served_path().unwrap_or_else(|| "/".to_owned());
+        if !is_web(&self.request.url) || path == refused.url.path() {
+            return false;
+        }
+        let (mut url, mut headers) = (refused.url.clone(), refused.headers.clone());
+        url.set_path(&path);
+        url.set_query(None);
+        headers.extend(range_header(&(0..1)));
+        let asking = self.client.send(Method::GET, &url, &headers, None);
+        let Ok(Ok(response)) = timeout(MAX_REPEATED_WAIT, asking).await else {
+            return false;
+        };
+        let is_taken = !is_refusal(response.status());
+        drain(response).await;
+        is_taken
     }
 
     pub(super) async fn send(

@@ -167,3 +167,25 @@ async fn no_read_asks_within_a_named_pause() {
     }
     assert_eq!(server.asked().len(), 5, "no plain GET follows at once");
 }
+
+#[tokio::test]
+async fn only_a_limit_is_waited_for_beside_a_download() {
+    for has_limit in [false, true] {
+        let count = AtomicU64::new(0);
+        let server = Server::start(move |request| {
+            let (number, whole) = (count.fetch_add(1, Ordering::Relaxed), content(100_000));
+            let steps = good(request, &whole, "\"v1\"");
+            match (number, &steps[0]) {
+                (0, Step::Send(all)) => vec![Step::Send(all[..1000].to_vec())],
+                (..6, _) if has_limit || request.contains("/second") => status(503, &[]),
+                _ => steps,
+            }
+        })
+        .await;
+        let source = Source::new(&SourceConfig::default()).unwrap();
+        let mut first = source.read(request(server.url("/first"), Extent::Probe));
+        assert!(matches!(first.next().await, Some(SourceEvent::Head(_))));
+        let second = collect(source.read(request(server.url("/second"), Extent::Probe))).await;
+        assert_eq!(second.bytes.len() == 100_000, has_limit, "{:?}", second.end);
+    }
+}

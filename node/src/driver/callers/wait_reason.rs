@@ -72,6 +72,9 @@ impl Callers {
             let is_writing = self.context.store.is_writing(task);
             return is_writing.then_some(WaitReason::Room);
         };
+        if reason == WaitReason::Source && self.context.source.is_queued(task.as_bytes()) {
+            return Some(WaitReason::Limit);
+        }
         // A transfer may be slow for a local reason.
         if matches!(reason, WaitReason::Source | WaitReason::Peers) {
             if self.context.store.write_capacity().now_or_never().is_none() {
