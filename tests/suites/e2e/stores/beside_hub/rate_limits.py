@@ -32,7 +32,7 @@ def a_cached_model_does_not_wait():
 
 
 def a_job_waits():
-    model("job", {"cdn": [0, 429]})
+    model("job", {"cdn": [1, 429]})
     done = NODE.run("preheat", "hf://team/job", "--wait")
     assert done.returncode == 0, done
 
@@ -45,7 +45,7 @@ def a_timeout_ends_the_wait():
 
 # The node asks a second time before it waits, for the notes to answer.
 STEPS = [("listing", "", {"api": [429] * 2}), ("digest", "/f", {"resolve": [429] * 2})]
-STEPS += [("listed", "", {"resolve": [429] * 2}), ("middle", "/f", {"cdn": [0, 429]})]
+STEPS += [("listed", "", {"resolve": [429] * 2}), ("middle", "/f", {"cdn": [1, 429]})]
 with ThreadPoolExecutor(7) as pool:
     running = [pool.submit(waits, *step) for step in STEPS]
     running += [pool.submit(it) for it in (a_cached_model_does_not_wait, a_job_waits, a_timeout_ends_the_wait)]
