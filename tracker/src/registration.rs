@@ -78,6 +78,9 @@ pub(crate) struct Registration {
     next: Now,
     /// When a coordinator last answered.
     answered: Now,
+    /// Whether a request has been answered. Until then, a lease that comes unasked may be from before this node left the
+    /// task, and the coordinator has then given its blocks to another reader.
+    has_answer: bool,
     /// When the first unanswered request was sent.
     unanswered_since: Option<Now>,
     redirects: u32,
@@ -114,6 +117,7 @@ impl Registration {
             offers_relay: false,
             next: now,
             answered: now,
+            has_answer: false,
             unanswered_since: None,
             redirects: 0,
             was_redirected: false,
@@ -395,7 +399,8 @@ impl Registration {
         outcome: &Outcome,
     ) -> bool {
         if request == 0 {
-            return self.coordinator == Some(from);
+            let is_lease = matches!(outcome, Outcome::Welcome { lease: Some(_), .. });
+            return self.coordinator == Some(from) && (self.has_answer || !is_lease);
         }
         if self.acting && request == self.rank_probe_request {
             match outcome {
@@ -414,6 +419,7 @@ impl Registration {
         } else if request != self.request {
             return false;
         }
+        self.has_answer = true;
         self.acting &= self.coordinator == Some(from);
         self.coordinator = Some(from);
         true

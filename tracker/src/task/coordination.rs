@@ -144,7 +144,7 @@ impl Task {
             request, outcome, ..
         } = &registered;
         if !self.registration.accepts(cx.now, from, *request, outcome) {
-            // This node will not use a lease from a former coordinator, so return it immediately.
+            // This node will not use a lease from a former coordinator or registration, so return it immediately.
             if let Outcome::Welcome {
                 lease: Some(lease), ..
             } = registered.outcome

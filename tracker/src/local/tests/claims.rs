@@ -69,3 +69,22 @@ fn a_claim_after_an_abandoned_one_is_granted() {
         end_claim(&mut cluster, node);
     }
 }
+
+#[test]
+fn a_lease_that_crosses_the_end_of_a_claim_is_not_read() {
+    let mut cluster = Cluster::new(3);
+    cluster.file_bytes = 12_000_000;
+    let [_, first, second] = cluster.by_rank()[..] else {
+        panic!("three hosts");
+    };
+    cluster.want(first);
+    assert_eq!(claim(&mut cluster, second), None);
+    cluster.paused.insert(second);
+    cluster.head(first);
+    end_claim(&mut cluster, second);
+    cluster.want(second);
+    cluster.paused.clear();
+    cluster.settle();
+    let readers: Vec<usize> = reads(&cluster).iter().map(|read| read.0).collect();
+    assert_eq!(readers, [first, second]);
+}
