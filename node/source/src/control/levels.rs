@@ -135,8 +135,8 @@ impl Level {
         self.current.plus(self.previous)
     }
 
-    /// The sample to compare wider levels with. A dip, as when the receiver pauses, must not make those look better.
-    fn as_baseline(&self) -> Sample {
+    /// The sample to compare with other levels. A dip, as when the receiver pauses, must not make those look better.
+    fn best(&self) -> Sample {
         let (recent, peak) = (self.recent(), self.peak.map(|(peak, _)| peak));
         peak.filter(|it| it.rate() > recent.rate())
             .unwrap_or(recent)
@@ -176,10 +176,10 @@ impl Levels {
         let mut levels = self.0.iter();
         let fewest = levels
             .by_ref()
-            .map(Level::as_baseline)
+            .map(Level::best)
             .find(|it| it.counts())?;
         let known = levels
-            .filter_map(|level| Some((level.recent(), level.seen?)))
+            .filter_map(|level| Some((level.best(), level.seen?)))
             .filter(|(sample, _)| sample.counts());
         let (mut best, mut pays, mut has_tried_more) = (fewest, false, false);
         for (sample, seen) in known {
@@ -211,5 +211,34 @@ impl Levels {
             single_rate: fewest.rate_of_each(),
             best_rate: best.rate() as u64,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dip_does_not_undo_a_width_that_has_paid() {
+        const STEP: Duration = Duration::from_millis(100);
+        let (mut levels, mut now) = (Levels::default(), Instant::now());
+        let mut observe = |responses, bytes_of_each: usize, steps| {
+            let bytes = Sample::of_bytes(bytes_of_each * responses as usize, Duration::ZERO);
+            for _ in 0..steps {
+                now += STEP;
+                let sample = Sample::of_time(responses, STEP).plus(bytes);
+                levels.add(now, level_of(responses), sample);
+            }
+            levels.finding(now).map(|it| it.width)
+        };
+        observe(1, 200_000, 10);
+        observe(12, 200_000, 10);
+        let wide = observe(30, 200_000, 50);
+        assert!(matches!(wide, Some(Width::Growing(60..))));
+        assert_eq!(observe(30, 50_000, 30), wide);
+        assert!(matches!(
+            observe(30, 50_000, 300),
+            Some(Width::Settled(..20))
+        ));
     }
 }
