@@ -17,6 +17,9 @@ const MIB: u64 = 1024 * 1024;
 /// At a server that is no store, a part has at least [`USUAL_PART_BYTES`]. A longer one takes at most this time, because
 /// other files may wait for its connection.
 const MAX_PART_TIME: Duration = Duration::from_secs(30);
+/// Such a part exceeds an equal share by that share divided by this. The last response brings what all others leave, and
+/// must not run alone at the end.
+const SURPLUS_DIVISOR: u64 = 25;
 /// At a store, a part takes about this time, within the bounds below. In a trial it takes half of it, which shows a rate.
 const PART_TIME: Duration = Duration::from_secs(1);
 pub(super) const USUAL_PART_BYTES: u64 = 8 * MIB;
@@ -185,7 +188,8 @@ impl Plan<'_> {
             // This leaves shares for the connections that may follow.
             (missing / MAX_WEB_CONNECTIONS as u64).min(within(2 * PART_TIME))
         } else {
-            missing.div_ceil(requests).min(within(MAX_PART_TIME))
+            let equal = missing.div_ceil(requests);
+            (equal + equal / SURPLUS_DIVISOR).min(within(MAX_PART_TIME))
         };
         let least = for_latency.max(within(PART_TIME / 2)).max(USUAL_PART_BYTES);
         let fitting = wanted.min(shape.window / requests).max(least);

@@ -593,6 +593,19 @@ async fn a_web_server_gets_about_one_request_for_each_connection() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_connections_to_a_web_server_finish_together() {
+    for megabytes in (500..=1900).step_by(200) {
+        let scene = Scene {
+            bytes: megabytes * MB,
+            ..PACED
+        };
+        let millis = scene.play().await.1.first_millis.load(Relaxed);
+        let least = scene.bytes * 1000 / (32 * scene.rate);
+        assert!(millis <= least + least / 20 + 1500, "{megabytes} MB");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cold_cache_gets_one_trial_and_keeps_its_response() {
     let scene = Scene {
         rate: 6 * MB,
