@@ -116,7 +116,7 @@ impl Download {
                 each(progress.rates.from_peers)
             ),
             Some(Wait::Limit) => format!(
-                "a setting {is} the limit, at {} a host: --local-limit, --total-limit, the downloads at once, or a source's connections",
+                "a setting {is} the limit, at {} a host: --local-limit, --total-limit or the downloads at once; or else the source allows no further connection",
                 each(progress.rates.total())
             ),
             Some(Wait::Room) => format!("the cache's disk {is} the limit: it {is} slow or full"),
