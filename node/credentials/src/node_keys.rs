@@ -54,6 +54,7 @@ fn prefix<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Url, D::E
     let url = Url::deserialize(deserializer)?;
     let is_plain = url.has_host() && url.query().is_none() && url.fragment().is_none();
     let is_plain = is_plain && !url.path().contains('*');
+    let is_plain = is_plain && !(is_web(&url) && url.authority().contains('*'));
     // A key serves all revisions of a repository.
     let is_plain = is_plain && !(Place::of(&url).is_some() && url.path().contains('@'));
     let what = "`url` must be that of a store, a hub, HDFS or a web server, such as s3://BUCKET/FOLDER, without a pattern or revision";
@@ -321,5 +322,25 @@ impl NodeKeys {
         };
         logins.insert(name.to_owned(), loaded);
         Ok(login)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::de::IntoDeserializer as _;
+    use serde::de::value::Error;
+
+    use super::*;
+
+    #[test]
+    fn a_web_servers_url_has_no_pattern() {
+        for (url, is_taken) in [
+            ("https://example.org/files", true),
+            ("https://example.org/files/*", false),
+            ("https://*.example.org", false),
+        ] {
+            let parsed: Result<Url, Error> = prefix(url.into_deserializer());
+            assert_eq!(parsed.is_ok(), is_taken, "{url}");
+        }
     }
 }

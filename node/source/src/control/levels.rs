@@ -174,10 +174,7 @@ impl Levels {
     /// Returns `None` until a level counts.
     pub(super) fn finding(&self, now: Instant) -> Option<Finding> {
         let mut levels = self.0.iter();
-        let fewest = levels
-            .by_ref()
-            .map(Level::best)
-            .find(|it| it.counts())?;
+        let fewest = levels.by_ref().map(Level::best).find(|it| it.counts())?;
         let known = levels
             .filter_map(|level| Some((level.best(), level.seen?)))
             .filter(|(sample, _)| sample.counts());
