@@ -79,7 +79,7 @@ pub(crate) struct Registration {
     /// When a coordinator last answered.
     answered: Now,
     /// Whether a request has been answered. Until then, a lease that comes unasked may be from before this node left the
-    /// task, and the coordinator has then given its blocks to another reader.
+    /// task, and the coordinator has then given its blocks to another reader. A task that leaves is forgotten with this flag.
     has_answer: bool,
     /// When the first unanswered request was sent.
     unanswered_since: Option<Now>,
@@ -390,7 +390,8 @@ impl Registration {
         None
     }
 
-    /// Whether a message responds to the pending request or is an update from the current coordinator.
+    /// Whether a message responds to the pending request or is an update from the current coordinator that is not
+    /// [outdated](Self::has_answer).
     pub(crate) fn accepts(
         &mut self,
         now: Now,
@@ -402,6 +403,7 @@ impl Registration {
             let is_lease = matches!(outcome, Outcome::Welcome { lease: Some(_), .. });
             return self.coordinator == Some(from) && (self.has_answer || !is_lease);
         }
+        self.has_answer = true;
         if self.acting && request == self.rank_probe_request {
             match outcome {
                 Outcome::Welcome { .. } => {}
@@ -419,7 +421,6 @@ impl Registration {
         } else if request != self.request {
             return false;
         }
-        self.has_answer = true;
         self.acting &= self.coordinator == Some(from);
         self.coordinator = Some(from);
         true

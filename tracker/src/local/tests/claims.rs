@@ -86,5 +86,9 @@ fn a_lease_that_crosses_the_end_of_a_claim_is_not_read() {
     cluster.paused.clear();
     cluster.settle();
     let readers: Vec<usize> = reads(&cluster).iter().map(|read| read.0).collect();
-    assert_eq!(readers, [first, second]);
+    assert_eq!(
+        readers,
+        [first, second],
+        "a further read has the same blocks"
+    );
 }
