@@ -55,7 +55,7 @@ pub(crate) struct ProxyContext {
     pub(crate) last_given: Recent<[u8; 32], VersionId>,
     /// The files whose server has ignored a range, by the hash of their URL.
     pub(crate) without_ranges: Recent<[u8; 32]>,
-    /// The repositories of which the cluster had a blob, or was reading one.
+    /// The repositories whose last claim has failed, usually because the cluster had the blob or was reading it.
     pub(crate) unclaimed: Recent<(Origin, String)>,
     pub(crate) distrust: Distrust,
     pub(crate) reviews: Reviews,

@@ -1,8 +1,8 @@
 //! Blob GETs: the registry authorizes the client, and the node supplies the bytes.
 //!
-//! The proxy sends a GET for one byte of the same path, with the client's headers. If no host has the blob, that request
-//! is the node's first read too, and asks for more. The proxy requires a 200 or 206 that states the length of the node's
-//! copy. It follows redirects without the credential, so a login page does not authorize. If a response neither authorizes
+//! The proxy sends a GET for one byte of the same path, with the client's headers. With a [`claim`], that request is the
+//! node's first read too, and asks for more. The proxy requires a 200 or 206 that states the length of the node's copy.
+//! It follows redirects without the credential, so a login page does not authorize. If a response neither authorizes
 //! nor refuses, the proxy forwards it unchanged. A 416 authorizes only the empty blob, which the proxy makes itself.
 //!
 //! The proxy caches an authorization for as long as the node does. It applies only to requests with the same

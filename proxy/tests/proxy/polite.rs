@@ -1,12 +1,14 @@
 //! The requests that the proxy makes beyond those of its client.
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
+use futures::future::join_all;
 use hyper::Response;
 
 use crate::registry::{Kind, content};
 use crate::scripted::Scripted;
-use crate::world::{World, collect};
+use crate::world::{World, collect, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cold_layers_authorization_is_its_first_read() {
@@ -37,6 +39,46 @@ async fn a_cold_layers_authorization_is_its_first_read() {
             assert_eq!(refused.status, 401);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_client_does_not_waste_the_first_read() {
+    let world = World::start(2).await;
+    let kind = Kind {
+        delay: Duration::from_millis(200),
+        ..Kind::default()
+    };
+    let registry = world.registry(kind).await;
+    for round in 1..=5 {
+        let (bytes, repository) = (content(round, 1_000_000), format!("r{round}"));
+        let url = registry.blob_url(&repository, &registry.put(&repository, &bytes));
+        for got in join_all((0..4).map(|_| world.host(0).get(&url))).await {
+            assert!(got.body == bytes);
+        }
+    }
+    let sent = registry.counts().blob_bytes.load(SeqCst);
+    assert!(sent <= 5_000_100, "{sent} bytes left the registry");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_that_is_told_to_wait_holds_up_no_other() {
+    let world = World::start(2).await;
+    let (registry, bytes) = (world.registry(Kind::default()).await, content(1, 100_000));
+    let url = registry.blob_url("a", &registry.put("a", &bytes));
+    world.host(0).get(&registry.url("/v2/")).await;
+    let requests = || registry.counts().requests.load(SeqCst);
+    let refused = requests() + 1;
+    registry.configure(|kind| kind.busy = (refused, "4"));
+    let (first, second) = (format!("{url}?first"), format!("{url}?second"));
+    let other = async {
+        eventually("the registry has refused", async || requests() >= refused).await;
+        world.host(1).get(&second).await
+    };
+    tokio::select! {
+        got = other => assert!(got.body == bytes),
+        _ = world.host(0).get(&first) => panic!("the refused host has come first"),
+    }
+    assert!(!registry.counts().queries.lock().unwrap().contains("first"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

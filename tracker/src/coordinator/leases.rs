@@ -162,7 +162,7 @@ pub(super) struct Leases {
     pub(super) first_piece_time: Option<Duration>,
     /// How long the source took to respond to the last probe or validation, in whole seconds.
     pub(super) response_time: Duration,
-    /// Whether the source seems to be far away, and not merely slow to respond.
+    /// Whether the source seems to be far away, and not merely slow to respond. A busy reader can look the same.
     pub(super) is_distant: bool,
     /// This host's stretch at the last registration or report.
     pub(super) stretch: Stretch,

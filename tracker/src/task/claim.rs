@@ -6,6 +6,8 @@
 //! *claims* it: the node registers, and waits up to `CLAIM_TIMEOUT` for a `Welcome`. With the probe lease, the proxy
 //! asks for `MAX_SMALL_FILE_BYTES`, and the node reads that response; the beginning of a longer file counts only if the
 //! rest has the same strong validator. Without the lease, the node sends `Leave`, and the proxy asks for one byte.
+//!
+//! The authorization of a registry's blob claims too, and then asks for the same range as the node's own probe would.
 
 use std::time::Duration;
 

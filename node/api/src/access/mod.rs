@@ -416,6 +416,20 @@ impl Access {
 
     /// Picks the caller whose request is used to read the source. `meta` is the task's version, if known.
     pub fn reader_of(&self, task: TaskId, meta: Option<&Meta>) -> Option<(CallerId, &Applicant)> {
+        self.reader_for(task, meta, None)
+    }
+
+    /// Like [`Self::reader_of`], but a caller that has claimed the `lease` comes first, because it has the response.
+    pub fn reader_for(
+        &self,
+        task: TaskId,
+        meta: Option<&Meta>,
+        lease: Option<u64>,
+    ) -> Option<(CallerId, &Applicant)> {
+        let has_claimed = |it: &Applicant| {
+            let claim = it.request.claim().zip(lease);
+            claim.is_some_and(|(claim, lease)| claim.response_for(lease).is_some())
+        };
         let may = |Applicant {
                        request,
                        is_refused,
@@ -432,7 +446,7 @@ impl Access {
         // The newest caller's credentials are the freshest.
         let readers = self.callers_of(task).rev().filter(|(_, it)| may(it));
         // Prefer an anonymous caller, because its response can be public.
-        readers.min_by_key(|(_, it)| (it.is_over_quota, it.credential.is_some()))
+        readers.min_by_key(|(_, it)| (!has_claimed(it), it.is_over_quota, it.credential.is_some()))
     }
 
     /// Whether the source has refused a caller that still waits for the task.

@@ -62,6 +62,20 @@ impl Claim {
         format!("bytes=0-{}", PROBE_BYTES - 1)
     }
 
+    /// Leaves the first read to another host, if there is one, because the caller's request has to wait.
+    #[doc(hidden)]
+    pub fn give_way(&self) {
+        if !self.is_alone {
+            self.end();
+        }
+    }
+
+    /// Whether the lease is gone, or the read has started.
+    #[doc(hidden)]
+    pub fn has_ended(&self) -> bool {
+        self.ended.is_cancelled()
+    }
+
     /// When the caller arrived. The version rule needs this time.
     pub const fn began(&self) -> Instant {
         self.began

@@ -126,20 +126,21 @@ async fn send(
     (question, path): (&Request<()>, ContentPath<'_>),
     claim: Option<&Claim>,
 ) -> Answered {
-    if let Some(claim) = claim {
+    if let Some(claim) = claim.filter(|it| !it.has_ended()) {
         let mut first_read = copy(question);
         set(first_read.headers_mut(), RANGE, claim.range());
         let answered = redirect::follow(client, origin, first_read, true).await;
         let is_conclusive = match &answered {
+            Ok(last) if question::granted(&last.answer, path).is_some() => return answered,
             Ok(last) => {
-                question::granted(&last.answer, path).is_some()
-                    || holds_for_any_range(&last.answer)
+                holds_for_any_range(&last.answer)
                     || last.leads_to_outage
                     || last.answer.status() == StatusCode::SERVICE_UNAVAILABLE
             }
             Err(error) => !matches!(error, UpstreamError::Http(HttpError::Broken { .. })),
         };
         if is_conclusive {
+            claim.give_way();
             return answered;
         }
     }

@@ -197,6 +197,7 @@ impl Plan<'_> {
         let is_worth_it = missing > kept + shape.part_bytes
             && !self.is_short()
             && (shape.window >= 2 * USUAL_PART_BYTES || shape.limit == self.range.end);
+        // A cut ends `is_long`. Before that, a long part may be held to its end like a short one.
         let is_uncut = last.is_long || last.held_to < last.range.end;
         let can_be_cut = last.is_open() && last.request.is_answered && is_uncut;
         (can_be_cut && is_too_long && is_worth_it).then_some(last.received + kept)

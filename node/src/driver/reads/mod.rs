@@ -127,7 +127,8 @@ impl Reads {
         {
             return tracker.handle_source_end(now, &task, lease.id, Err(SourceFailure::Changed));
         }
-        let Some((caller, applicant)) = access.reader_of(task, tasks.meta(task)) else {
+        let reader = access.reader_for(task, tasks.meta(task), Some(lease.id));
+        let Some((caller, applicant)) = reader else {
             if !access.has_refused_caller(task) {
                 return tracker.stop_reading(now, &task);
             }
