@@ -80,6 +80,7 @@ const RARE_STORIES: &[u64] = &[
     118,  // A server moves.
     145,  // A file is pinned while its source is down.
     146,  // A small file has a slow reader.
+    246,  // A look-up turns slow while a connection is pooled.
     297,  // A hub is late with a file that nobody has.
     334,  // A connection takes longer than `hf` waits.
     436,  // A pin needs several slow connections.

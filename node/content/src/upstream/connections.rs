@@ -5,8 +5,9 @@ use std::time::Duration;
 use dfnode_http::origin::{Authority, Origin, Scheme};
 use dfnode_http::{Body, Http2Link, Lapse, Wait, classify};
 use dfnode_node::outbound::{DialError, HttpClient, HttpError, Stream};
+use futures::FutureExt as _;
 use hyper::body::Incoming;
-use hyper::{HeaderMap, Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
 
 /// How long a pod's request waits for the addresses of its upstream. The cache may serve it without them.
 const CHECK_LIMIT: Duration = Duration::from_secs(1);
@@ -153,10 +154,24 @@ impl Connections {
         &self,
         mut request: Request<Body>,
     ) -> Result<Response<Incoming>, UpstreamError> {
+        let uri = request.uri().clone();
         let sent = match request.extensions_mut().remove::<Http2Link>() {
             Some(link) => link.send(&self.client, request).await,
             None => self.client.send(request).await,
         };
-        Ok(sent?)
+        let response = sent?;
+        if response.status() == StatusCode::UNAUTHORIZED {
+            self.look_up_ahead(&uri);
+        }
+        Ok(response)
+    }
+
+    /// Starts to look up a server whose client will come back with a token. A pooled connection may be too old by then, and
+    /// a slow look-up would add to the time for that response, whereas a plain client has it behind it.
+    fn look_up_ahead(&self, uri: &Uri) {
+        let dialer = self.client.dialer();
+        let origin = Origin::of_uri(uri);
+        // The look-up goes on without its caller, and a slow result is kept.
+        origin.and_then(|it| dialer.addresses(&it, Duration::ZERO).now_or_never());
     }
 }
