@@ -25,6 +25,7 @@ mod plan;
 pub(crate) mod prepare;
 mod progress;
 mod report;
+mod reporter;
 mod request;
 mod retry;
 mod right;

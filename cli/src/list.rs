@@ -15,7 +15,7 @@ use dfnode_content::Target;
 use dfnode_node::control::Client;
 use dfnode_node::get::{TaskName, TaskView};
 use dfnode_node::json;
-use dfnode_node::ops::{ListTasksAfter, ShowParentBytes};
+use dfnode_node::ops::{CountFiles, ListTasksAfter, ShowParentBytes};
 use dfnode_proxy::{ShowPulls, ShowTools};
 use dfnode_source::pack::is_pack;
 use dfnode_tracker::TaskId;
@@ -42,6 +42,8 @@ pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Fai
         .call(&ShowParentBytes)
         .await
         .map_or(0, Result::unwrap_or_default);
+    let files = count_files(&args.data_dir).await;
+    let files = files.unwrap_or_else(|| status.tasks.into());
     let problems = problems::of_host(&data_dir, &status, &warnings).await;
     let health = Severity::of(&problems);
     let printed = if args.json {
@@ -49,15 +51,22 @@ pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Fai
         if from_parent > 0 {
             object["from_parent"] = serde_json::json!(from_parent);
         }
+        object["files"] = serde_json::json!(files);
         object["health"] = serde_json::json!(health);
         object["problems"] = serde_json::json!(problems);
         print::json(&object)
     } else {
-        let mut text = view::status_text(&status, from_parent, &data_dir);
+        let mut text = view::status_text(&status, files, from_parent, &data_dir);
         text.extend(Box::pin(unused_proxy(&mut client)).await);
         print::text(&(text + &problems::text(&problems)))
     };
     problems::exit(printed, is_check && health == Severity::Error)
+}
+
+/// The number of files of which the node has something. An older node does not know this question, and hangs up.
+async fn count_files(data_dir: &DataDirArgs) -> Option<u64> {
+    let (_, mut client) = node(data_dir).await.ok()?;
+    client.call(&CountFiles).await.ok()?.ok()
 }
 
 /// A line for a host whose proxy is ready for its running docker, but has seen no pull. That need not be a problem.
@@ -113,11 +122,10 @@ async fn all_tasks(data_dir: &DataDirArgs) -> Result<Vec<TaskView>, Failure> {
 pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
     let removal = match &args.what {
         None => {
-            let (_, client) = node(&args.data_dir).await?;
             let mut tasks = all_tasks(&args.data_dir).await?;
             // Packs go first, because removing one of their files would make new tasks of the others.
             tasks.sort_by_cached_key(|view| !view.url.split('?').next().is_some_and(is_pack));
-            return removal::remove_all(client, ids(&tasks), args.json).await;
+            return removal::remove_all(&args.data_dir, ids(&tasks), args.json).await;
         }
         Some(RemoveTarget::Id(id)) => {
             let task = find_task(&ids(&all_tasks(&args.data_dir).await?), id)?;

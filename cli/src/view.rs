@@ -11,7 +11,9 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_cluster::commands::view::{ExplainDownload, FindContent, FindHosts, ShowCluster};
+use dfnode_cluster::commands::view::{
+    ExplainDownload, FindContent, FindDownloads, FindHosts, ShowCluster,
+};
 use dfnode_cluster::jobs::Has;
 use dfnode_content::image::RegistryLogin;
 use dfnode_view::content::MAX_ROWS;
@@ -36,8 +38,16 @@ const NAMED_HOLDERS: usize = 3;
 pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
     match command {
         ViewCommand::Ls(args) => Box::pin(ls(args)).await,
-        ViewCommand::Why { name, host, common } => {
+        ViewCommand::Why {
+            name,
+            host,
+            files,
+            common,
+        } => {
             let steer = Steer::of(&common).await?;
+            if files {
+                return Box::pin(list_files(&steer, ExplainDownload { name, host })).await;
+            }
             if host.is_none() {
                 Box::pin(say_meaning(&steer, &name)).await;
             }
@@ -47,6 +57,26 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
         }
         ViewCommand::Top(common) => Box::pin(top::run(&common)).await,
     }
+}
+
+/// `dfnode why --files`.
+async fn list_files(steer: &Steer, question: ExplainDownload) -> Result<Exit, Failure> {
+    let subject = steer.call(question).await?.download.subject;
+    let within = Some(subject.id.clone())
+        .filter(|_| subject.has_files)
+        .or(subject.within);
+    let Some(within) = within else {
+        return Err(Failure::usage(format!(
+            "{} was downloaded by itself, and has no files; leave out --files",
+            subject.name
+        )));
+    };
+    let question = FindDownloads {
+        within: Some(within.to_string()),
+        limit: Some(dfnode_view::downloads::MAX_ROWS),
+        ..FindDownloads::default()
+    };
+    steer.show(question, download::files).await
 }
 
 /// Says what `name` means during an outage, if that is not its latest version.

@@ -128,7 +128,8 @@ pub mod store {
     };
     #[doc(hidden)]
     pub use dfnode_store::{
-        Against, DEFAULT_SHARE_SPACE, Handover, Portion, Space, UnsavedHold, version_id,
+        Against, DEFAULT_SHARE_SPACE, Handover, Located, Location, Portion, Space, UnsavedHold,
+        version_id,
     };
 }
 

@@ -45,6 +45,8 @@ pub(crate) struct Begun {
     caller: Caller,
     /// The URL as the caller named it, without login and query.
     url: String,
+    /// The number of its files, if it is a pack of the folder at that URL.
+    packed_files: Option<usize>,
     /// What asked, unless that was a user: `proxy` or `job`.
     via: Option<&'static str>,
     is_background: bool,
@@ -67,6 +69,7 @@ impl Begun {
         Self {
             caller,
             url: shorten(&Redacted(&request.url)),
+            packed_files: request.packed_files(),
             via: via.or_else(|| is_background.then_some("job")),
             is_background,
             may_ask_source: request.source != SourcePolicy::Never,
@@ -79,7 +82,10 @@ impl Begun {
 
     /// Records the download. This may run in the event loop.
     pub(crate) fn finish(self, ending: &Ending) {
-        self.measure(ending);
+        // The files of such a pack come one by one, so no download has failed.
+        if self.packed_files.is_none() || !matches!(ending.outcome, Outcome::Failed(_)) {
+            self.measure(ending);
+        }
         let Some(node) = self.ops.upgrade() else {
             return;
         };
@@ -142,6 +148,7 @@ impl Begun {
             ($level:ident, $error:expr, $message:literal) => {
                 $level!(
                     url = %self.url,
+                    files = self.packed_files,
                     error = $error,
                     user = user.map(tracing::field::display),
                     via = self.via.map(tracing::field::display),
@@ -174,6 +181,11 @@ impl Begun {
                 info,
                 no_error,
                 "download interrupted, because the node stops"
+            ),
+            Outcome::Failed(error) if self.packed_files.is_some() => log!(
+                info,
+                shorten(error),
+                "these files cannot come together, and are asked for one by one"
             ),
             Outcome::Failed(error) => log!(warn, shorten(error), "download failed"),
         }

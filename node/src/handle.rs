@@ -72,11 +72,8 @@ impl Handle {
     /// Only if the node is stopping. The [`Download`] reports all other failures.
     pub async fn fetch(&self, caller: Caller, request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
-        let pack = request.named_as_pack();
-        let named = pack.as_deref().unwrap_or(&request);
-        let ticket = self.ops.news.journal.begin(caller, named, &download);
-        let begun = Begun::new(&self.ops, caller, named, ticket);
-        drop(pack);
+        let ticket = self.ops.news.journal.begin(caller, &request, &download);
+        let begun = Begun::new(&self.ops, caller, &request, ticket);
         let proofs = proofs::Recorder::new(&self.ops, &self.store, &request);
         download.on_end(move |ending| {
             proofs.finish(&ending);

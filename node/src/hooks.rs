@@ -6,6 +6,7 @@ mod relayed;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
@@ -28,7 +29,10 @@ use url::Url;
 
 use crate::driver::Command;
 pub use crate::holders::{Holders, OfferedVersion, WantedVersion};
-pub use crate::journal::{Journal, Record, Request as RecordedRequest, STALLED_AFTER};
+pub use crate::journal::{
+    BatchRecord, JobBatch, Journal, Record, Request as RecordedRequest, STALLED_AFTER, Snapshot,
+    Totals,
+};
 pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
@@ -94,6 +98,11 @@ impl<'a> Hooks<'a> {
     /// The shortest round trips to the peers that have had a lasting link within an hour.
     pub fn round_trips(self) -> Vec<(PeerId, std::time::Duration)> {
         self.0.ops.news.distances.all()
+    }
+
+    /// A number that grows whenever a command removes a file.
+    pub fn removal_count(self) -> u64 {
+        self.0.ops.removals.count.load(Ordering::Relaxed)
     }
 
     /// What has lately gone wrong with upstreams.
@@ -185,6 +194,12 @@ impl<'a> Hooks<'a> {
     pub async fn normalized(self, url: &Url) -> Url {
         let settings = self.0.ops.settings.borrow().of_sources();
         self.0.ops.sources.name(settings, url).await
+    }
+
+    /// The task of a prepared request, which has this host's mark if its server is host-local.
+    pub async fn task_of_request(self, mut request: Fetch) -> TaskId {
+        self.0.ops.host_local.localise(&mut request).await;
+        dfnode_api::access::task_of(&request, None)
     }
 
     /// Describes those of a few tasks that the node knows.

@@ -1,5 +1,6 @@
 //! Decides whether a removal that gossip announces still applies. A removal spares what was asked for after it.
 
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use dfnode_api::get::TaskView;
@@ -21,6 +22,8 @@ pub(crate) struct Removals {
     /// When the last caller of each task left. An upload does not count.
     asked: Recent<TaskId, u64>,
     started_ms: u64,
+    /// How many tasks commands have removed, so that lists of the cache can tell that they are outdated.
+    pub(crate) count: AtomicU64,
 }
 
 impl Removals {
@@ -30,6 +33,7 @@ impl Removals {
             obeyed: Recent::new(ECHO_TIME),
             asked: Recent::new(Duration::MAX),
             started_ms: unix_millis(),
+            count: AtomicU64::new(0),
         }
     }
 

@@ -28,6 +28,8 @@ pub struct Replica {
     pub offered: Option<Duration>,
     /// The task of its probable predecessor. If this node has all of that, peers send only the differences.
     pub base: Option<TaskId>,
+    /// The job in whose batch the views count it.
+    pub job: Option<u32>,
 }
 
 /// The name of a task.

@@ -236,6 +236,9 @@ fn own_summary(host: usize) -> Summary {
             server: "files.example".into(),
             is_private: false,
             length: Some(1 << 40),
+            has_files: false,
+            files: 0,
+            within: None,
         };
         Download::of(
             subject,

@@ -4,14 +4,14 @@
 //! read a file from the source keeps it as usual, while the *spare* copies that others took from peers age faster. Each
 //! host knows where its blocks came from, so the rule needs neither a message nor the list of members.
 //!
-//! The file that has been idle for longest goes first, but after its first second a *spare copy* ages 64 times as fast.
+//! The file that has been idle for longest goes first, but a *spare copy* ages 64 times as fast.
 //! A copy is spare if peers supplied it. The host that read the last block from the source, or more than seven eighths
 //! of the file, keeps it as usual. So one copy of a rollout outlasts the others, and peers find it like any idle file.
 //! If that host leaves, no other takes its place.
 //!
 //! A copy is no longer spare from its fourth use on its own host. Uses before a recent eviction count, so files that
-//! are read only once cannot keep pushing out those of every day. What a preheat or pin has brought is not spare, and
-//! neither is what a node finds in its cache when it starts. `cache-ttl` goes by the real idle time.
+//! are read only once cannot keep pushing out those of every day. What a preheat or pin has brought is not spare. The
+//! store's index keeps the standing across a restart. `cache-ttl` goes by the real idle time.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +38,16 @@ impl Standing {
     pub const SPARE: Self = Self(1);
     /// A file that does not become spare, even if peers supply some of it.
     pub const REGULAR: Self = Self(REGULAR_USES);
+
+    /// A spare copy that its host has used so often.
+    pub const fn with_uses(uses: u8) -> Self {
+        Self(uses)
+    }
+
+    /// How often its host has used the file, if that is spare.
+    pub const fn uses(self) -> Option<u8> {
+        if self.is_spare() { Some(self.0) } else { None }
+    }
 
     /// Whether the file ages faster.
     pub const fn is_spare(self) -> bool {
@@ -77,9 +87,8 @@ pub fn is_keeper(layout: &Layout, block: BlockIndex, read_bytes: u64) -> bool {
 
 /// The age of a file that has been idle for `idle_ms`. The oldest file is evicted first.
 pub const fn age(idle_ms: u64, is_spare: bool) -> u64 {
-    if is_spare && idle_ms > MIN_PAUSE_MS {
-        let faster = (idle_ms - MIN_PAUSE_MS).saturating_mul(SPARE_AGING);
-        faster.saturating_add(MIN_PAUSE_MS)
+    if is_spare {
+        idle_ms.saturating_mul(SPARE_AGING)
     } else {
         idle_ms
     }

@@ -19,6 +19,10 @@ pub(crate) enum ViewCommand {
         #[arg(long, value_name = "NAME")]
         host: Option<String>,
 
+        /// List the running and the last files of a folder, model or image
+        #[arg(long)]
+        files: bool,
+
         #[command(flatten)]
         common: SteerArgs,
     },

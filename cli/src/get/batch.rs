@@ -71,6 +71,8 @@ struct Tally {
     is_json: bool,
     /// Whether further files are not tried.
     is_hopeless: bool,
+    /// Whether further rounds may follow.
+    is_listing: bool,
 }
 
 pub(crate) async fn command(args: &GetArgs, mut manner: Manner) -> Result<Exit, Failure> {
@@ -178,6 +180,7 @@ async fn run(
         notes: BTreeSet::new(),
         is_json: options.json == Some(true),
         is_hopeless: false,
+        is_listing: true,
     };
     let is_json = tally.is_json;
     tally.admit(&mut plan, rest.as_mut(), urls)?;
@@ -200,10 +203,18 @@ async fn run(
         .folder
         .parallel
         .map_or(FILES_AT_ONCE, |count| count.get().into());
+    let beginning = Box::pin(shared.reporter.begin(shared, &mut plan));
+    shared.stop.run_until_cancelled(beginning).await;
     let rounds = (&mut plan, &mut rest);
     let downloading =
         tally.download_rounds(shared, rounds, (manner, urls, limit), (&*progress, at_once));
-    Box::pin(downloading).await?;
+    tokio::select! {
+        biased;
+        downloaded = Box::pin(downloading) => downloaded?,
+        never = Box::pin(shared.reporter.keep_reporting(shared)) => match never {},
+    }
+    let ending = Box::pin(shared.reporter.report(shared, true));
+    shared.stop.run_until_cancelled(ending).await;
     if let Some(rest) =
         rest.filter(|it| it.may_have_unlisted() && !shared.is_quiet && tally.missing.is_empty())
     {
@@ -323,6 +334,11 @@ impl Tally {
                 .run_until_cancelled(remove_strays(plan, &tidied));
             tidied = tidying.await.ok_or_else(interrupted)?;
             let is_last = rest.as_ref().is_none_or(Rest::has_ended);
+            self.is_listing = !is_last;
+            shared.reporter.add_round(plan);
+            if is_last {
+                shared.reporter.end_listing();
+            }
             let lengths = plan.items.values().map(|item| item.entry.length);
             let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();
             progress.show_total(total.filter(|_| is_last));
@@ -427,7 +443,8 @@ impl Tally {
             self.total.add(&report);
             let note = report.note().filter(|_| self.notes.len() < MAX_NAMED);
             self.notes.extend(note.map(str::to_owned));
-            progress.show_count(self.files, self.planned);
+            shared.reporter.add_file(&plan.items[path], &report);
+            progress.show_count(self.files, self.planned, self.is_listing);
         }
         for path in listed::merged(plan.items.keys()) {
             let failure = Failure::from(anyhow!(listed::MERGED));

@@ -15,8 +15,8 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
 use dfnode_node::ops::{
-    Inspect, ListFolder, OpError, Operation, Principal, Recall, RenewAccess, ShowReason,
-    ShowUpstreamHub, TakesPacks,
+    Inspect, ListFolder, OpError, Operation, Principal, Recall, RenewAccess, ReportBatch,
+    ShowReason, ShowUpstreamHub, TakesPacks,
 };
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
@@ -127,6 +127,7 @@ errands!(
     ListFolder,
     Recall,
     RenewAccess,
+    ReportBatch,
     ShowReason,
     ShowUpstreamHub,
     TakesPacks
@@ -255,6 +256,18 @@ impl NodeFinder {
         self.embedded = Some(Embedded::start_elsewhere(&self.args, failure).await?);
         let reply = self.run_embedded(errand).await?;
         reply.ok_or_else(|| GetError::Cancelled.into())
+    }
+
+    /// Runs `errand` on the node that has served the last one. It neither waits for a node nor starts one, and may be
+    /// cancelled.
+    pub(super) async fn tell<E: Errand>(&self, errand: &E) -> Option<E::Reply> {
+        if let Some(embedded) = &self.embedded {
+            let uid = rustix::process::getuid().as_raw();
+            let reply = errand.in_process(embedded.handle(), Caller { uid });
+            return reply.await.ok();
+        }
+        let client = connect_if_trusted(self.running.as_ref()?).await.ok()?;
+        errand.over_socket(client).await.ok()
     }
 
     /// Whether a node runs, or the command line asks for one that joins other hosts.

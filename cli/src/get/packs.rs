@@ -10,9 +10,9 @@ use std::task::{Context, Poll};
 
 use dfnode_content::moved;
 use dfnode_content::stamp::Stamp;
-use dfnode_node::get::{Fetch, GetEvent, GetSummary, SourcePolicy, Started};
+use dfnode_node::get::{Fetch, GetEvent, GetSummary, Started};
 use dfnode_node::ops::TakesPacks;
-use dfnode_source::pack::{self, PackedFile, WORTH_ONE_IN};
+use dfnode_source::pack::{self, MAX_FAILURES_IN_A_ROW, MIN_FILES, PackedFile, WORTH_ONE_IN};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -25,14 +25,10 @@ use super::right::Wanted;
 use super::shared::Shared;
 use super::slice::Slice;
 
-/// A folder with fewer small files has no packs.
-const MIN_FILES: usize = 200;
 /// The limit on the packs that are being downloaded or written.
 const PACKS_AT_ONCE: usize = 12;
 /// The limit on the outputs that are read to judge whether a pack is worth its download.
 const MAX_SAMPLES: usize = 16;
-/// After this many failed packs in a row, a round tries no more.
-const MAX_FAILURES_IN_A_ROW: usize = 4;
 
 type Planned<'a> = (&'a PathBuf, &'a Item);
 /// A file that can be written or downloaded.
@@ -50,20 +46,12 @@ pub(super) struct Feed<'a> {
     arrived: VecDeque<std::vec::IntoIter<Ready<'a>>>,
 }
 
-/// Whether nothing in a folder's request is meant for each file by itself.
-fn may_pack(base: &Fetch) -> bool {
-    base.source == SourcePolicy::Auto
-        && base.filter.is_empty()
-        && base.local_limit.is_none()
-        && !base.has_choices()
-}
-
 impl<'a> Feed<'a> {
     /// Without `uses_packs`, all files come one by one.
     pub(super) fn new(shared: &'a Shared, plan: &'a Plan, uses_packs: bool) -> Self {
         let mut small = vec![Vec::new(); plan.bases.len()];
         let is_packed = |(index, (base, _)): (usize, &(Fetch, _))| {
-            uses_packs && may_pack(base) && !plan.unconfirmed.contains(&index)
+            uses_packs && base.may_pack() && !plan.unconfirmed.contains(&index)
         };
         let are_packed: Vec<_> = plan.bases.iter().enumerate().map(is_packed).collect();
         let mut singles = Vec::new();
@@ -80,11 +68,7 @@ impl<'a> Feed<'a> {
                 continue;
             }
             files.sort_by(|one, other| one.0.1.entry.path.cmp(&other.0.1.entry.path));
-            let mut files = VecDeque::from(files);
-            while !files.is_empty() {
-                let count = pack::cut(files.iter().map(|it| &it.1)).max(1);
-                waiting.push_back(files.drain(..count).collect());
-            }
+            waiting.extend(pack::split(files));
         }
         singles.sort_by_key(|it| it.0);
         Self {

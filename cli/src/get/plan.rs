@@ -52,6 +52,8 @@ pub(super) struct Plan {
     meanings: BTreeMap<usize, Meaning>,
     /// The output and the URL of each folder that its source has just listed completely.
     pub(super) listed_folders: Vec<(PathBuf, Url)>,
+    /// The request with which each folder or model was listed, after the index of its base.
+    pub(super) listed: Vec<(usize, Fetch)>,
     /// The folder that messages name to the user.
     pub(super) folder: PathBuf,
     /// Where the items really lie. It is filled when a link in the output is met.
@@ -295,6 +297,7 @@ impl Plan {
             self.listed_folders
                 .push((folder.path.clone(), base.url.clone()));
         }
+        self.listed.push((self.bases.len(), base.clone()));
         for File { path, entry, .. } in contents.files {
             let path = file_names::on_disk(&path, &entry.url);
             let listed = path.components().count();
@@ -379,6 +382,9 @@ impl Plan {
                 Path::new(""),
             )
             .await?;
+        if is_folder(args, &base.url) {
+            self.listed.push((self.bases.len(), folder.clone()));
+        }
         let is_whole = place.path.is_empty() && self.missing.len() == missed;
         let all: Option<Vec<_>> =
             is_whole.then(|| contents.files.iter().map(|it| it.entry.clone()).collect());

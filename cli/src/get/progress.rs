@@ -117,9 +117,10 @@ impl Progress {
         });
     }
 
-    /// Shows how many of the files are done.
-    pub(super) fn show_count(&self, done: usize, all: usize) {
-        self.with(|display| display.name = format!("{} ({done} of {all})", display.bare_name));
+    /// Shows how many of the files are done. While the listing `is_growing`, `all` is not the total yet.
+    pub(super) fn show_count(&self, done: usize, all: usize, is_growing: bool) {
+        let more = if is_growing { "+" } else { "" };
+        self.with(|it| it.name = format!("{} ({done} of {all}{more})", it.bare_name));
         self.waits_for(Awaited::Files);
     }
 
@@ -204,6 +205,11 @@ impl Progress {
                 display.paused_until = until;
             }
         });
+    }
+
+    /// Records that another program writes `output`.
+    pub(super) fn waits_for_writer(&self, output: String) {
+        self.waits_for(Awaited::Writer(output));
     }
 
     fn waits_for(&self, awaited: Awaited) {
@@ -311,7 +317,7 @@ mod tests {
         };
         for step in [
             |it: &Progress| it.show_total(None),
-            |it: &Progress| it.show_count(1, 2),
+            |it: &Progress| it.show_count(1, 2, false),
         ] {
             progress.waits_for_node();
             step(&progress);

@@ -1,6 +1,6 @@
 //! Plans the download of a store's folder round by round, while its files are already coming.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -27,8 +27,8 @@ pub(super) struct Rest<'a> {
     rounds: dfnode_content::Rounds<'a>,
     selection: &'a Selection,
     folder: Destination,
-    /// The hash of each output so far. It is all that stays of a round.
-    names: BTreeSet<u64>,
+    /// The hash of each output so far, and that of its URL. It is all that stays of a round.
+    names: BTreeMap<u64, u32>,
     /// Whether the output was there before, and every file so far could be planned.
     may_have_unlisted: bool,
 }
@@ -67,7 +67,7 @@ impl<'a> Rest<'a> {
             selection,
             may_have_unlisted: folder.path.exists(),
             folder,
-            names: BTreeSet::new(),
+            names: BTreeMap::new(),
         })
     }
 
@@ -82,21 +82,26 @@ impl<'a> Rest<'a> {
 
     /// Whether a round has had this output.
     pub(super) fn has(&self, path: &Path) -> bool {
-        self.names.contains(&hash(path))
+        self.names.contains_key(&hash(path))
     }
 
-    /// Takes out of a round the files that would replace those of earlier rounds, whose downloads have ended.
+    /// Takes out of a round the files that would replace those of earlier rounds, whose downloads have ended. A
+    /// store may list an object again, which is no fault.
     pub(super) fn admit(&mut self, plan: &mut Plan) {
         let mut hashes = Vec::new();
         plan.items.retain(|path, item| {
             let own = hash(path);
             let mut alike = self.names.range(own & !SPELLING_MASK..=own | SPELLING_MASK);
-            let why = if self.names.contains(&own) {
+            let [a, b, c, d, ..] = *blake3::hash(item.entry.url.as_str().as_bytes()).as_bytes();
+            let url = u32::from_le_bytes([a, b, c, d]);
+            let why = if self.names.get(&own) == Some(&url) {
+                return false;
+            } else if self.names.contains_key(&own) {
                 "another entry of the listing would be saved under the same name"
             } else if alike.next().is_some() && is_taken(path, &self.folder.path) {
                 MERGED
             } else {
-                hashes.push(own);
+                hashes.push((own, url));
                 return true;
             };
             plan.missing

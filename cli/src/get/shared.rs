@@ -13,6 +13,7 @@ use super::idle::IdleConnections;
 use super::node::NodeFinder;
 use super::opener::{Opened, Opener};
 use super::progress::Progress;
+use super::reporter::Reporter;
 use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::exit::{Exit, Failure};
 use crate::{config, print};
@@ -30,6 +31,7 @@ pub(super) struct Shared {
     /// Downloads share the output's disk, except one that has found it full.
     pub(super) disk: RwLock<()>,
     pub(super) failed_packs: FailedPacks,
+    pub(super) reporter: Reporter,
     /// The positions of the command's URLs to which no pin keeps this caller's access.
     pub(super) without_kept_access: Mutex<BTreeSet<usize>>,
 }
@@ -56,6 +58,7 @@ impl Shared {
             has_told_of_writer: AtomicBool::new(false),
             disk: RwLock::new(()),
             failed_packs: FailedPacks::default(),
+            reporter: Reporter::default(),
             without_kept_access: Mutex::default(),
         })
     }

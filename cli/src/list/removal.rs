@@ -5,14 +5,13 @@ use dfnode_cluster::commands::host::ListHosts;
 use dfnode_cluster::commands::removal::{FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveTarget};
 use dfnode_cluster::commands::report::{HostRemoval, folder_hint, lines};
 use dfnode_content::Target;
-use dfnode_node::control::Client;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_node::ops::{ClusterRemoval, HostReply, OpErrorKind, RemoveEverywhere, Removed};
 use dfnode_tracker::TaskId;
 use serde_json::{Value, json};
 
-use super::view;
-use crate::args::RmArgs;
+use super::{count_files, view};
+use crate::args::{DataDirArgs, RmArgs};
 use crate::client::{Steer, node};
 use crate::exit::{Exit, Failure};
 use crate::get::opener::Opener;
@@ -182,10 +181,11 @@ pub(super) async fn remove_here(
 
 /// `dfnode rm --all`.
 pub(super) async fn remove_all(
-    mut client: Client,
+    data_dir: &DataDirArgs,
     tasks: Vec<TaskId>,
     is_json: bool,
 ) -> Result<Exit, Failure> {
+    let (before, (_, mut client)) = (count_files(data_dir).await, node(data_dir).await?);
     let (mut removed, mut in_use, mut freed_bytes) = (0_u64, 0_u64, 0);
     for task in tasks {
         let (what, cluster) = (TaskName::Id(task), false);
@@ -201,6 +201,10 @@ pub(super) async fn remove_all(
         }
     }
     if is_json {
+        // A pack is one task, and many files.
+        if let Some((before, after)) = before.zip(count_files(data_dir).await) {
+            removed = removed.max(before.saturating_sub(after));
+        }
         let counts = json!({"removed": removed, "in_use": in_use, "freed_bytes": freed_bytes});
         return print::json(&counts);
     }

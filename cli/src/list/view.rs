@@ -19,7 +19,12 @@ use crate::view::{cache_text, state_text};
 const SHORT_NAME: usize = 16;
 
 /// Formats the node's status as text.
-pub(super) fn status_text(status: &Status, from_parent: u64, data_dir: &DataDir) -> String {
+pub(super) fn status_text(
+    status: &Status,
+    files: u64,
+    from_parent: u64,
+    data_dir: &DataDir,
+) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "{name:<10} {value}");
@@ -70,9 +75,10 @@ pub(super) fn status_text(status: &Status, from_parent: u64, data_dir: &DataDir)
     line(
         "cache",
         format!(
-            "{} of {}",
+            "{} of {}, {}",
             size(status.cache_bytes),
-            size(status.cache_limit)
+            size(status.cache_limit),
+            dfnode_view::counted(files, "file")
         ),
     );
     let bytes = &status.bytes;

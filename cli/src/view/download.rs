@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use dfnode_view::downloads::{Download, Progress, Run, State, Wait};
-use dfnode_view::replies::Explained;
+use dfnode_view::replies::{DownloadList, Explained};
 use dfnode_view::{counted, size};
 use indicatif::HumanDuration;
 
@@ -33,13 +33,41 @@ pub(super) fn list(downloads: &[Download]) -> String {
                 .saturating_add(it.hosts.failed))
             .to_string(),
             it.limit.map_or("-", Wait::words).to_owned(),
-            it.subject.title(),
+            match it.subject.files {
+                0 => it.subject.title(),
+                _ => format!("{} ({})", it.subject.title(), files_of(it)),
+            },
         ]
     });
     table(
         ["ID", "STATE", "DONE", "RATE", "HOSTS", "LIMIT", "NAME"],
         &rows.collect::<Vec<_>>(),
     )
+}
+
+/// The page of `why --files`.
+pub(super) fn files(found: &DownloadList) -> String {
+    let text = match &found.downloads[..] {
+        [] => "no host remembers a file of it\n".to_owned(),
+        files => list(files),
+    };
+    let more = found
+        .more
+        .then_some("and more; `dfnode why FILE` explains any of them\n");
+    text + more.unwrap_or_default() + &missing_text(&found.asked)
+}
+
+/// The mark of a total that may yet grow.
+const fn plus(progress: &Progress) -> &'static str {
+    if progress.is_growing { "+" } else { "" }
+}
+
+/// Such as "3601 files" or "952+ files".
+fn files_of(download: &Download) -> String {
+    match download.subject.files {
+        1 if !download.progress.is_growing => "1 file".to_owned(),
+        files => format!("{files}{} files", plus(&download.progress)),
+    }
 }
 
 pub(super) fn explanation(explained: &Explained) -> String {
@@ -49,10 +77,11 @@ pub(super) fn explanation(explained: &Explained) -> String {
         .subject
         .length
         .map(|length| format!(", {}", size(length)));
+    let files = (download.subject.files > 0).then(|| format!(", {}", files_of(download)));
     line(
         &mut text,
         "download",
-        download.subject.title() + &length.unwrap_or_default(),
+        download.subject.title() + &files.unwrap_or_default() + &length.unwrap_or_default(),
     );
     let counts = [
         (hosts.running, "running"),
@@ -123,6 +152,14 @@ pub(super) fn explanation(explained: &Explained) -> String {
         );
     }
     let _ = write!(text, "\n{}", map(explained));
+    if download.subject.has_files {
+        let id = &download.subject.id;
+        line(
+            &mut text,
+            "files",
+            format!("`dfnode why --files {id:.SHORT_ID$}` lists them"),
+        );
+    }
     for other in explained.others.iter().take(MAX_LISTED) {
         let (id, part) = (&other.id, other.part.as_deref().unwrap_or_default());
         let what = format!(
@@ -151,15 +188,28 @@ pub(super) fn map(explained: &Explained) -> String {
         [
             run.name.to_string(),
             state(run),
-            percent(&run.progress),
+            match &run.progress {
+                Progress {
+                    wanted_files: 0, ..
+                } => percent(&run.progress),
+                it => format!(
+                    "{} ({} of {}{})",
+                    percent(it),
+                    it.done_files,
+                    it.wanted_files,
+                    plus(it)
+                ),
+            },
             rate(run.progress.rates.total()),
             size(run.progress.bytes.source_alone()),
             blocks(&run.map),
         ]
     });
     let rows: Vec<_> = rows.collect();
+    let has_files = explained.download.subject.has_files;
+    let last = if has_files { "PROGRESS" } else { "BLOCKS" };
     let mut text = table(
-        ["HOST", "STATE", "DONE", "RATE", "FROM SOURCE", "BLOCKS"],
+        ["HOST", "STATE", "DONE", "RATE", "FROM SOURCE", last],
         &rows,
     );
     if let Some(more @ 1..) = explained.host_count.checked_sub(rows.len() as u64) {
@@ -188,7 +238,11 @@ fn blocks(map: &str) -> String {
     map.as_bytes().chunks(SLICES).map(shade).collect()
 }
 
+/// A share of a total that still grows would look too large, so that gives the bytes.
 fn percent(progress: &Progress) -> String {
+    if progress.is_growing {
+        return size(progress.done_bytes);
+    }
     let hundredths =
         (u128::from(progress.done_bytes) * 100).checked_div(progress.wanted_bytes.into());
     hundredths.map_or_else(|| "-".to_owned(), |it| format!("{} %", it.min(100)))

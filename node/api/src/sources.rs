@@ -140,9 +140,9 @@ impl Sources {
         if is_share(&request.url) {
             return share(request);
         }
-        if request.content.is_some() || request.seen.is_some() {
-            // The proxy has already had its client authorized. A request over the control socket cannot set `content`
-            // or `seen`.
+        if request.content.is_some() || request.seen.is_some() || *request.location() != request.url
+        {
+            // The proxy has already had its client authorized. A request over the control socket can set none of these.
             return Ok(request);
         }
         let ask = |request| self.prepare_at_server(&settings, uid, request, sender);

@@ -142,6 +142,17 @@ fn honours_locks(path: &Path) -> bool {
     matches!(tries, [Ok((_, Ok(()))), Ok((_, Err(_)))])
 }
 
+/// Locks `file`, unless somebody else has.
+///
+/// # Errors
+/// With `WOULDBLOCK` if the lock is held, also on SMB, which reports that as `ACCESS`.
+pub fn try_lock(file: &File) -> Result<(), Errno> {
+    flock(file, FlockOperation::NonBlockingLockExclusive).map_err(|error| match error {
+        Errno::ACCESS => Errno::WOULDBLOCK,
+        other => other,
+    })
+}
+
 /// Opens the file at `path`, and tries to lock it. It is opened for writing only if the lock needs that, as on NFS,
 /// because a mounted bucket creates a removed file again when its last writer closes it.
 ///
@@ -151,7 +162,7 @@ pub fn open_and_lock(path: &Path) -> io::Result<(File, Result<(), Errno>)> {
     let attempt = |flags: OFlags| -> io::Result<(File, Result<(), Errno>)> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = File::from(open(path, flags, Mode::empty())?);
-        let locked = flock(&file, FlockOperation::NonBlockingLockExclusive);
+        let locked = try_lock(&file);
         Ok((file, locked))
     };
     match attempt(OFlags::RDONLY)? {

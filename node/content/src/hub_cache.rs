@@ -23,6 +23,8 @@ use crate::replaced;
 
 /// The mode that the library gives its locks, so that a team can share them.
 const LOCK_MODE: u32 = 0o664;
+/// The writer behind a soft lock counts as dead after this long without a write.
+const SOFT_LOCK_SILENCE_SECONDS: u64 = 30;
 
 /// A commit of a repository in that cache.
 #[derive(Debug)]
@@ -92,15 +94,36 @@ impl Snapshot {
         Ok(())
     }
 
+    fn locks(&self) -> PathBuf {
+        let mut path = self.repository.with_file_name(".locks");
+        path.extend(self.repository.file_name());
+        path
+    }
+
+    /// Whether the library writes the blob `digest` on a file system without `flock`. Its lock is then a file, which stays
+    /// if it is killed, so that counts only while it or the unfinished blob is recent.
+    pub fn has_soft_lock(&self, digest: &str) -> bool {
+        let Ok(lock) = fs::symlink_metadata(self.locks().join(format!("{digest}.lock.soft")))
+        else {
+            return false;
+        };
+        let blobs = fs::read_dir(self.repository.join("blobs")).into_iter();
+        let drafts = blobs.flatten().map_while(Result::ok).filter(|it| {
+            let name = it.file_name();
+            let name = name.to_string_lossy();
+            name.starts_with(digest) && name.ends_with(".incomplete")
+        });
+        let now = i64::try_from(ambient::unix_millis() / 1000).unwrap_or(0);
+        let mut signs = drafts.filter_map(|it| it.metadata().ok()).chain([lock]);
+        signs.any(|it| it.mtime().abs_diff(now) < SOFT_LOCK_SILENCE_SECONDS)
+    }
+
     /// Opens the file that the library locks while it writes the blob `digest`.
     ///
     /// # Errors
     /// If it cannot be opened, or another user has planted it in a folder such as `/tmp`.
     pub fn open_lock(&self, digest: &str) -> io::Result<File> {
-        let mut path = self.repository.with_file_name(".locks");
-        path.extend(self.repository.file_name());
-        path.push(format!("{digest}.lock"));
-        let destination = Destination::new(path, 3);
+        let destination = Destination::new(self.locks().join(format!("{digest}.lock")), 3);
         let held = destination.hold_to_replace()?;
         for folder in destination.path.ancestors().skip(1).take(2) {
             replaced::check(folder, &fs::symlink_metadata(folder)?)?;

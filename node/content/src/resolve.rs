@@ -157,6 +157,14 @@ impl File {
         matches!(self.source, Source::Url(_))
     }
 
+    /// The request with which its folder was listed. All files of that listing give the same reference.
+    pub fn folder(&self) -> Option<&Fetch> {
+        match &self.source {
+            Source::Listed(base, _) => Some(base),
+            Source::Url(_) | Source::Image(..) => None,
+        }
+    }
+
     /// Whether its folder's listing names a version for each selected file, and no response has named another.
     pub fn has_exact_listing(&self) -> bool {
         self.source.has_exact_listing()

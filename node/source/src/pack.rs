@@ -3,6 +3,7 @@
 //! This module says which files form a pack, and makes a read of one look like that of any file. The node supplies the
 //! [`PackReader`] that gets the files.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 
@@ -34,6 +35,10 @@ const MAX_NAME_BYTES: usize = 1024;
 const EXTENSION: &str = ".dfnode-pack";
 /// The size of the chunks in which a pack is delivered.
 const CHUNK_BYTES: usize = 256 * 1024;
+/// A folder with fewer small files has no packs.
+pub const MIN_FILES: usize = 200;
+/// After this many failed packs in a row, no more are tried.
+pub const MAX_FAILURES_IN_A_ROW: usize = 4;
 /// A pack is downloaded if the output, and the cache as well, lack at least one in this many of its files.
 pub const WORTH_ONE_IN: usize = 4;
 
@@ -115,6 +120,16 @@ pub fn cut<'a>(files: impl IntoIterator<Item = &'a PackedFile>) -> usize {
     count
 }
 
+/// Divides files that are sorted by their paths into packs.
+pub fn split<T>(files: impl IntoIterator<Item = (T, PackedFile)>) -> Vec<Vec<(T, PackedFile)>> {
+    let (mut files, mut packs) = (VecDeque::from_iter(files), Vec::new());
+    while !files.is_empty() {
+        let count = cut(files.iter().map(|it| &it.1)).max(1);
+        packs.push(files.drain(..count).collect());
+    }
+    packs
+}
+
 /// The URL that names the task of a pack with this `tag`. It lies in the innermost folder that has all `files`.
 ///
 /// [`normalize`](crate::normalize) refuses its query, so no request for an object has the same task.
@@ -154,6 +169,8 @@ pub struct Pack {
     pub tag: String,
     /// The bytes of its reads that the source did not send.
     pub reused: Reused,
+    /// The bytes that the source has sent so far. A read delivers none before it has all.
+    pub gathered: AtomicU64,
     /// Gets its files with the caller's credentials.
     pub reader: Box<dyn PackReader>,
 }

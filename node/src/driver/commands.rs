@@ -1,5 +1,7 @@
 //! The requests that the rest of the process sends to the loop.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use dfnode_api::access::task_of_url;
 use dfnode_api::claims::ClaimRequest;
@@ -184,7 +186,10 @@ impl Driver {
                     .report_upload_limit(&mut self.machines.tracker);
             }
             Command::Remove(who, request, reply) => {
-                drop(reply.send(self.remove(now, who, &request)));
+                let outcome = self.remove(now, who, &request);
+                let count = &self.context.removals.count;
+                count.fetch_add(outcome.is_ok().into(), Ordering::Relaxed);
+                drop(reply.send(outcome));
             }
         }
     }

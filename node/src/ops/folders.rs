@@ -1,8 +1,9 @@
 //! The operations that list a folder of a source, or ask about one of its files.
 
+use std::future::ready;
 use std::sync::Arc;
 
-use dfnode_api::get::{Fetch, GetError, SourcePolicy};
+use dfnode_api::get::{Caller, Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
 use dfnode_api::stand_in::{Filters, Meaning};
 use dfnode_http::classify;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 use super::dispatch::Operations;
 use super::operation::OpError;
 use crate::answers::has_own_rule;
+use crate::journal::Totals;
 use crate::packs;
 
 /// Lists a page of the folder at a request's URL, with that request's credentials.
@@ -58,6 +60,44 @@ pub struct TakesPacks {
     pub request: Fetch,
     /// The files of the pack.
     pub files: Vec<PackedFile>,
+}
+
+/// Says how far a command is with a folder or model, which the views then show as one download.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ReportBatch {
+    /// The request with which the command has listed it.
+    pub request: Fetch,
+    /// A random number, which the requests for its files [carry](Fetch::in_batch).
+    pub number: u64,
+    /// Its files.
+    pub totals: Totals,
+    /// Whether the command has tried all that it will.
+    pub has_ended: bool,
+}
+
+pub(super) fn report_batch(
+    node: Arc<Operations>,
+    who: Principal,
+    ReportBatch {
+        request,
+        number,
+        totals,
+        has_ended,
+    }: ReportBatch,
+) -> impl Future<Output = Result<(), OpError>> {
+    // Lower numbers are those of jobs.
+    if u32::try_from(number).is_ok() {
+        return ready(Err(OpError::failed("the number of a batch is too low")));
+    }
+    let (caller, outcome) = (
+        Caller { uid: uid_of(who) },
+        has_ended.then(|| totals.outcome()),
+    );
+    node.news
+        .journal
+        .report(caller, number, &request.url, totals, outcome);
+    drop(node);
+    ready(Ok(()))
 }
 
 pub(super) async fn takes_packs(
@@ -166,10 +206,11 @@ pub(super) async fn list(
         Err(_) => {}
     }
     let (observer, may_pack) = (node.observer.get(), is_in_store(&request.url));
+    let url = request.url.clone();
     if let Ok(page) = &listed
-        && (may_pack || observer.is_some())
         && let Some(request) = node.sources.directed(settings, uid, request).await
     {
+        node.news.journal.note_listing(uid, &url, &request);
         if may_pack && request.source == SourcePolicy::Auto && !page.is_unconfirmed() {
             node.packs.listed.add(uid, &request, page, asked);
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dfnode_api::get::{PeerView, Status, TaskView};
 use dfnode_api::principal::Principal;
+use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
 use dfnode_transport::identity;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,23 @@ pub(super) async fn parent_bytes(
     _: ShowParentBytes,
 ) -> Result<u64, OpError> {
     Ok(node.news.from_parent.get())
+}
+
+/// Asks how many files the node has something of. A pack is one task, and many files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CountFiles;
+
+pub(super) async fn count_files(
+    node: Arc<Operations>,
+    _: Principal,
+    _: CountFiles,
+) -> Result<u64, OpError> {
+    let store = node.store.upgrade().ok_or_else(OpError::stopping)?;
+    let counted = spawn_blocking(move || store.count_files_with_packs()).await;
+    match counted.map_err(|_| OpError::stopping())? {
+        Some(files) => Ok(files),
+        None => Ok(node.ask_driver(Command::Status).await?.tasks.into()),
+    }
 }
 
 #[derive(Serialize, Deserialize)]

@@ -38,12 +38,12 @@ pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::everywhere::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
-pub use self::folders::{Inspect, Recall, RenewAccess, TakesPacks};
+pub use self::folders::{Inspect, Recall, RenewAccess, ReportBatch, TakesPacks};
 pub use self::layers::ShowLayers;
 pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
 #[doc(hidden)]
-pub use self::local::ShowParentBytes;
+pub use self::local::{CountFiles, ShowParentBytes};
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 #[doc(hidden)]
 pub use self::notes::Sought;
@@ -80,6 +80,7 @@ crate::operations! {
     with_node {
         "status":            ShowStatus       => Status,                              View,   local::status;
         "parent-bytes":      ShowParentBytes  => u64,                                 View,   local::parent_bytes;
+        "count-files":       CountFiles       => u64,                                 View,   local::count_files;
         "warnings":          ListWarnings     => Vec<Warning>,                        View,   local::warnings;
         "peers":             ListPeers        => Vec<PeerView>,                       View,   local::peers;
         "tasks":             ListTasks        => Vec<TaskView>,                       View,   local::tasks;
@@ -94,6 +95,7 @@ crate::operations! {
         "renew-access":      RenewAccess      => bool,                                Use,    folders::renew_access;
         "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
         "takes-packs":       TakesPacks       => bool,                                Use,    folders::takes_packs;
+        "report-batch":      ReportBatch      => (),                                  Use,    folders::report_batch;
         "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
         "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    reasons::upstream_hub;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
@@ -170,6 +172,7 @@ mod tests {
         let views = [
             "status",
             "parent-bytes",
+            "count-files",
             "warnings",
             "peers",
             "tasks",
@@ -190,6 +193,7 @@ mod tests {
                     "renew-access",
                     "offer-output",
                     "takes-packs",
+                    "report-batch",
                     "reason",
                     "upstream-hub",
                     "layers"

@@ -68,7 +68,7 @@ pub type Sought = (TaskId, Option<VersionId>);
 
 /// Asks a member for the positions of the files that are whole tasks in its cache. Every release can fetch those.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FindFiles(Vec<Sought>);
+pub(crate) struct FindFiles(pub(crate) Vec<Sought>);
 
 /// Like [`FindFiles`], for an asker that can also get files out of packs.
 #[derive(Debug, Serialize, Deserialize)]
@@ -154,15 +154,8 @@ fn positions(
 }
 
 fn is_here(node: &Operations, (task, version): Sought, with_packs: bool) -> bool {
-    let Some(store) = node.store.upgrade() else {
-        return false;
-    };
-    let is_alone = match version {
-        Some(version) => store.find_version(task, version).is_some(),
-        None => store.has_all(task),
-    };
-    let in_pack = || store.find_in_pack(task).map(|it| it.row().version());
-    is_alone || with_packs && in_pack().is_some_and(|found| version.is_none_or(|it| it == found))
+    let found = node.store.upgrade().and_then(|it| it.locate(task, version));
+    found.is_some_and(|it| with_packs || it.pack().is_none())
 }
 
 /// The notes of one topic, and the members in its order.

@@ -1,28 +1,30 @@
 //! Finds the host whose pack has a file that a caller wants alone, and has it unpack the file.
 //!
 //! No coordinator knows of a packed file. A host that asks for packs therefore leaves a *hint*: a note of the bucket,
-//! which names the host and a hash of the folder. Only a download that would fail otherwise asks further members.
+//! which names the host and a hash of the folder. If the hinted hosts have left or lack the file, a few downloads ask
+//! further members, and those that have it leave hints. A download that would fail otherwise always asks them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, SourcePolicy};
 use dfnode_api::principal::Principal;
-use dfnode_gossip::PeerId;
+use dfnode_gossip::{Member, PeerId};
 use dfnode_source::pack::is_in_store;
 use dfnode_store::TaskSummary;
 use dfnode_store::notes::{Note, Reach};
 use dfnode_tracker::TaskId;
-use futures::FutureExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
-use super::Hints;
-use super::unpack::{Purpose, unpack};
+use super::unpack::{Purpose, Stay, unpack};
 use crate::driver::Command;
 use crate::ops::{Call, OpError, Operations, Topic};
 
@@ -35,6 +37,8 @@ const HINT_TIMEOUT: Duration = Duration::from_millis(250);
 const UNPACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this many requests in a row that brought nothing, the hints are ignored until they are read again.
 const MAX_MISSES: u32 = 16;
+/// How many files are sought among further members, until the hints are read again. A file may be too large for a pack.
+const MAX_SEARCHES: u32 = 4;
 
 /// Has a member unpack a file. It replies whether it has the file as a task, and has had it in a pack.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -61,10 +65,12 @@ pub(crate) async fn unpack_here(
         return Ok(false);
     }
     let purpose = Purpose {
-        must_stay: false,
+        stay: Stay::IfRoom,
         is_anonymous,
     };
-    unpack(&node, task, purpose).await;
+    if let Some(folder) = unpack(&node, task, purpose).await {
+        leave_hint(&node, &folder);
+    }
     let store = node.store.upgrade();
     let own = store.filter(|it| it.may_be_in_pack(task) && it.has_all(task));
     let own = own.and_then(|store| store.summary(task));
@@ -74,6 +80,24 @@ pub(crate) async fn unpack_here(
         let _ = node.commands.send(Command::RegisterHeld(task)).await;
     }
     Ok(has_it)
+}
+
+/// What the keepers have said of a bucket, and how true that has been.
+#[derive(Default)]
+pub(super) struct Hints {
+    /// The hash of each folder, and its host.
+    folders: Vec<(String, PeerId)>,
+    misses: AtomicU32,
+    /// Whether a hinted host has had a file, so that one which it lacks is probably in no pack.
+    has_hit: AtomicBool,
+    /// Held while further members are asked.
+    search: Mutex<Search>,
+}
+
+#[derive(Default)]
+struct Search {
+    count: u32,
+    found: Option<Member>,
 }
 
 impl Hints {
@@ -87,7 +111,7 @@ impl Hints {
         let lines = text.iter().flat_map(|text| text.lines());
         Self {
             folders: lines.filter_map(hint).take(MAX_HINTS).collect(),
-            misses: AtomicU32::new(0),
+            ..Self::default()
         }
     }
 
@@ -169,7 +193,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
     }
     let wanted @ UnpackFile { task, is_anonymous } = UnpackFile::of(request);
     let purpose = Purpose {
-        must_stay: request.is_to_keep() || request.is_background(),
+        stay: Stay::of(request),
         is_anonymous,
     };
     unpack(node, task, purpose).await;
@@ -187,29 +211,72 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
     let is_cached = || {
         let store = node.store.upgrade()?;
         let stored = store.summary(task).filter(TaskSummary::is_whole)?;
-        Some(store.clock().age_of(stored.about.validated_at_ms) < max_age)
+        let was_seen = request.seen.is_some_and(|it| it.0 == stored.meta.version);
+        Some(was_seen || store.clock().age_of(stored.about.validated_at_ms) < max_age)
     };
     if hosts.is_empty() || is_cached() == Some(true) {
         return;
     }
-    let asking = async {
-        let mut members = node.ask_driver(Command::ClusterView).await.ok()?.members;
-        members.retain(|it| hosts.contains(&it.peer));
-        members.sort_by_key(|it| hosts.iter().position(|host| *host == it.peer));
-        let (topic, call) = (Topic::of(node, &bucket).await, Call::of(&wanted).ok()?);
-        for member in &members {
-            if topic.ask::<UnpackFile>(member, &call).await == Ok(true) {
-                return Some(());
-            }
-        }
-        None
-    };
+    // The search goes on without its caller, for the sake of the next one.
+    let asking = tokio::spawn(ask_holders(
+        Arc::clone(node),
+        bucket,
+        Arc::clone(&hints),
+        hosts,
+        wanted,
+    ));
     let limit = UNPACK_TIMEOUT * node.news.heartbeat.stretch();
-    match timeout(limit, asking.boxed()).await {
-        Ok(Some(())) => hints.misses.store(0, Ordering::Relaxed),
-        Ok(None) => drop(hints.misses.fetch_add(1, Ordering::Relaxed)),
+    match timeout(limit, asking).await {
+        Ok(Ok(Some(()))) => hints.misses.store(0, Ordering::Relaxed),
+        Ok(_) => drop(hints.misses.fetch_add(1, Ordering::Relaxed)),
         Err(_) => hints.misses.store(MAX_MISSES, Ordering::Relaxed),
     }
+}
+
+/// Has one of the hinted `hosts` unpack a file, or else another member.
+#[dfnode_base::compiled_once]
+async fn ask_holders(
+    node: Arc<Operations>,
+    bucket: Url,
+    hints: Arc<Hints>,
+    hosts: Vec<PeerId>,
+    wanted: UnpackFile,
+) -> Option<()> {
+    let mut members = node.ask_driver(Command::ClusterView).await.ok()?.members;
+    members.retain(|it| hosts.contains(&it.peer));
+    members.sort_by_key(|it| hosts.iter().position(|host| *host == it.peer));
+    let (topic, call) = (Topic::of(&node, &bucket).await, Call::of(&wanted).ok()?);
+    for member in &members {
+        if topic.ask::<UnpackFile>(member, &call).await == Ok(true) {
+            hints.has_hit.store(true, Ordering::Relaxed);
+            return Some(());
+        }
+    }
+    let mut search = hints.search.lock().await;
+    if let Some(member) = search.found.clone() {
+        drop(search);
+        return (topic.ask::<UnpackFile>(&member, &call).await == Ok(true)).then_some(());
+    }
+    if search.count >= MAX_SEARCHES || hints.has_hit.load(Ordering::Relaxed) {
+        return None;
+    }
+    search.count += 1;
+    search.found = Some(first_to_unpack(&topic, &call).await?);
+    Some(())
+}
+
+/// Sends an [`UnpackFile`] to all members that a search may ask. Returns the first that has the file.
+async fn first_to_unpack(topic: &Topic<'_>, call: &Call) -> Option<Member> {
+    let mut replies = FuturesUnordered::new();
+    for member in topic.members() {
+        replies.push(async move { (member, topic.ask::<UnpackFile>(member, call).await) }.boxed());
+    }
+    while let Some((member, reply)) = replies.next().await {
+        if reply == Ok(true) {
+            return Some(member.clone());
+        }
+    }
+    None
 }
 
 /// Has the members unpack a file that neither the source nor a coordinator can give. Returns whether one has it.
@@ -219,6 +286,7 @@ pub(super) async fn ask_members(node: &Operations, request: &Fetch) -> bool {
     let Some(call) = call.filter(|_| is_in_store(&request.url) && request.pack().is_none()) else {
         return false;
     };
+    // Every holder must have its say, because their packs may have different versions.
     let (topic, mut asks) = (Topic::of(node, &bucket_of(&request.url)).await, Vec::new());
     for member in topic.members() {
         asks.push(topic.ask::<UnpackFile>(member, &call).boxed());

@@ -16,17 +16,16 @@ mod reuse;
 mod unpack;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use dfnode_base::limits::Limiter;
-use dfnode_gossip::PeerId;
 use dfnode_http::Recent;
 use futures::future::{BoxFuture, Shared};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 pub(crate) use self::digests::find_blocked;
+use self::holders::Hints;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
 use self::listed::Listed;
 pub(crate) use self::request::{is_needless, prepare};
@@ -42,14 +41,6 @@ pub(crate) const FOLDER: &str = "packs";
 const MAX_KEPT: usize = 24;
 /// For how long the hints of a bucket are used before they are read again.
 const HINTS_LIFETIME: Duration = Duration::from_secs(5);
-
-/// What the keepers have said of a bucket.
-#[derive(Default)]
-struct Hints {
-    /// The hash of each folder, and its host.
-    folders: Vec<(String, PeerId)>,
-    misses: AtomicU32,
-}
 
 /// The search for the hints of a bucket, after the time at which it began.
 type SharedHints = (Instant, Shared<BoxFuture<'static, Arc<Hints>>>);

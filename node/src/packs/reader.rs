@@ -7,7 +7,7 @@
 //! A download may read its pack several times, above all if the cache turns out to have no room. The reader therefore
 //! keeps the files until the download ends, so that the source sends each only once.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -86,7 +86,7 @@ impl PackReader for Reader {
     }
 }
 
-fn gives_up(what: &str) -> SourceFailure {
+pub(super) fn gives_up(what: &str) -> SourceFailure {
     let what = format!("{what}, so the files of this pack come one by one");
     SourceFailure::Final { what }
 }
@@ -106,6 +106,7 @@ pub(super) async fn recheck(
         node,
         request,
         limits: &[],
+        gathered: None,
     };
     let limit = request.timeout.unwrap_or(TURN_TIMEOUT);
     for batch in files.chunks(FILES_AT_ONCE) {
@@ -157,7 +158,7 @@ impl Reader {
         }
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
         let sought = if errand.is_race { &[] } else { &wanted[..] };
-        let reused = reuse::find(node, pack, (&self.tasks, sought), files).await;
+        let reused = reuse::find(node, pack, (&self.tasks, sought), files).await?;
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
         }
@@ -165,6 +166,7 @@ impl Reader {
             node,
             request: &self.request,
             limits: &errand.limits,
+            gathered: Some(&pack.gathered),
         };
         let is_anonymous = self.request.headers.is_empty() && !self.request.has_credentials();
         let mut freshness = Freshness::default();
@@ -261,6 +263,7 @@ struct Store<'a> {
     node: &'a Operations,
     request: &'a Fetch,
     limits: &'a [Limiter],
+    gathered: Option<&'a AtomicU64>,
 }
 
 impl Store<'_> {
@@ -369,6 +372,9 @@ impl Store<'_> {
                 }
                 Some(SourceEvent::Bytes(more)) => {
                     self.node.stats.from_source.add(more.len() as u64);
+                    if let Some(gathered) = self.gathered {
+                        gathered.fetch_add(more.len() as u64, Ordering::Relaxed);
+                    }
                     if (bytes.len() + more.len()) as u64 > file.length {
                         return Err(SourceFailure::Changed);
                     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::access::task_of;
-use dfnode_api::get::{Fetch, GetError, SourcePolicy};
+use dfnode_api::get::{Fetch, GetError};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::pack::{self, Pack, PackedFile, Reused, WORTH_ONE_IN};
 use dfnode_store::packs::{Row, Table};
@@ -53,11 +53,8 @@ pub(crate) async fn prepare(
     mut request: Fetch,
     files: Vec<PackedFile>,
 ) -> Result<Fetch, GetError> {
-    let is_plain = request.source == SourcePolicy::Auto
+    let is_plain = request.may_pack()
         && (&request.range, &request.digest) == (&None, &None)
-        && request.filter.is_empty()
-        && !request.has_choices()
-        && request.allowlist().is_none()
         && request.descriptor().is_none();
     if !is_plain || !pack::is_in_store(&request.url) {
         return Err(unfit("the request has options for single files"));
@@ -152,6 +149,7 @@ pub(crate) async fn prepare(
         files,
         tag,
         reused: Reused::default(),
+        gathered: 0.into(),
         reader: Box::new(reader),
     }))
 }

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::Member;
-use dfnode_source::pack::{self, MAX_FILE_BYTES, Pack};
+use dfnode_source::pack::{self, MAX_FILE_BYTES, Pack, WORTH_ONE_IN};
 use dfnode_store::Store;
-use dfnode_tracker::{TaskId, VersionId};
+use dfnode_tracker::{SourceFailure, TaskId, VersionId};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
 use super::holders::bucket_of;
-use super::reader::Found;
-use crate::ops::{Call, FindAnyFiles, OpError, Operations, Topic};
+use super::reader::{Found, gives_up};
+use crate::ops::{Call, FindAnyFiles, FindFiles, OpError, OpErrorKind, Operations, Topic};
 
 /// About how many files the members are asked.
 const SAMPLES: usize = 16;
@@ -76,14 +76,8 @@ async fn read(
 ) -> Vec<(usize, Found)> {
     let own = store.clone();
     let place = move |(at, (task, version))| {
-        if let Some(stored) = own
-            .find_version(task, version)
-            .and_then(|id| own.summary(id))
-        {
-            return Some((at, 0..stored.meta.layout.length()?, stored));
-        }
-        let found = own.find_bytes_in_pack(task, version)?;
-        Some((at, found.range(), own.summary(found.pack)?))
+        let found = own.locate(task, Some(version))?;
+        Some((at, found.range, own.summary(found.holder)?))
     };
     let places = move || {
         files
@@ -120,15 +114,16 @@ struct Search<'a> {
     files: &'a mut [Option<Found>],
 }
 
-/// Puts those of the `wanted` files that it finds into `files`. Returns their bytes from this host and from peers.
+/// Puts those of the `wanted` files that it finds into `files`. Returns their bytes from this host and from peers. It fails
+/// if only older members have them, which give files one by one.
 pub(super) async fn find(
     node: &Operations,
     pack: &Pack,
     (tasks, wanted): (&[TaskId], &[usize]),
     files: &mut [Option<Found>],
-) -> [u64; 2] {
+) -> Result<[u64; 2], SourceFailure> {
     let Some(store) = node.store.upgrade().filter(|_| !wanted.is_empty()) else {
-        return [0; 2];
+        return Ok([0; 2]);
     };
     let mut search = Search {
         pack,
@@ -143,11 +138,11 @@ pub(super) async fn find(
     }
     drop(store);
     let topic = Topic::of(node, &bucket_of(&pack.folder)).await;
-    for member in search.suppliers(&topic).await {
+    for member in search.suppliers(&topic).await? {
         bytes[1] += search.ask(&topic, member).await;
     }
     node.stats.from_peers.add(bytes[1]);
-    bytes
+    Ok(bytes)
 }
 
 impl Search<'_> {
@@ -172,31 +167,45 @@ impl Search<'_> {
     }
 
     /// The members that have the most of the samples.
-    async fn suppliers<'t>(&self, topic: &'t Topic<'_>) -> Vec<&'t Member> {
+    async fn suppliers<'t>(&self, topic: &'t Topic<'_>) -> Result<Vec<&'t Member>, SourceFailure> {
         let lacking = self.lacking();
         let step = lacking.len().div_ceil(SAMPLES).max(1);
         let samples: Vec<_> = lacking.into_iter().step_by(step).collect();
         let sought = self.names(&samples).into_iter();
-        let sought = sought.map(|(task, version)| (task, Some(version)));
-        let call = Call::of(&FindAnyFiles(sought.collect())).ok();
-        let Some(call) = call.as_ref().filter(|_| !samples.is_empty()) else {
-            return Vec::new();
+        let sought: Vec<_> = sought.map(|(task, it)| (task, Some(it))).collect();
+        let calls = (
+            Call::of(&FindAnyFiles(sought.clone())),
+            Call::of(&FindFiles(sought)),
+        );
+        let (Ok(any), Ok(alone), false) = (&calls.0, &calls.1, samples.is_empty()) else {
+            return Ok(Vec::new());
         };
         let (mut replies, mut suppliers) = (FuturesUnordered::new(), Vec::new());
         for member in topic.members().iter().filter(|it| !it.labels.leech) {
-            let asking = async move { (member, topic.ask::<FindAnyFiles>(member, call).await) };
+            let asking = async move {
+                match topic.ask::<FindAnyFiles>(member, any).await {
+                    Err(error) if error.kind == OpErrorKind::TooOld => {
+                        (None, topic.ask::<FindFiles>(member, alone).await)
+                    }
+                    reply => (Some(member), reply),
+                }
+            };
             replies.push(asking.boxed());
         }
         while let Some((member, reply)) = replies.next().await {
             let count = reply.map_or(0, |found| found.len());
             suppliers.extend((count > 0).then_some((count, member)));
-            if count >= samples.len() {
+            if count >= samples.len() && member.is_some() {
                 break;
             }
         }
-        suppliers.sort_by_key(|it| Reverse(it.0));
-        let best = suppliers.into_iter().take(MAX_SUPPLIERS);
-        best.map(|it| it.1).collect()
+        suppliers.sort_by_key(|(count, member)| (Reverse(*count), member.is_none()));
+        if matches!(suppliers.first(), Some((count, None)) if count * WORTH_ONE_IN >= samples.len())
+        {
+            return Err(gives_up("a host with an older dfnode has these files"));
+        }
+        let best = suppliers.into_iter().filter_map(|it| it.1);
+        Ok(best.take(MAX_SUPPLIERS).collect())
     }
 
     /// Asks a member for all that is lacking, until it fails. Returns how many bytes it has sent.

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
+use dfnode_api::get::{Fetch, RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_api::policy::plain;
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
@@ -83,27 +83,47 @@ pub struct Singled {
 /// What a file is [unpacked](unpack) for.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Purpose {
-    pub(super) must_stay: bool,
+    pub(super) stay: Stay,
     pub(super) is_anonymous: bool,
+}
+
+/// Whether an unpacked file must lie on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stay {
+    /// Only if there is spare room.
+    IfRoom,
+    /// It takes the place of its pack if it must, because a hold will keep it.
+    Always,
+    /// Other hosts are to copy it, and its pack goes on standing for it.
+    BesidePack,
+}
+
+impl Stay {
+    pub(super) const fn of(request: &Fetch) -> Self {
+        if request.is_preheat() {
+            Self::BesidePack
+        } else if request.is_to_keep() || request.is_background() {
+            Self::Always
+        } else {
+            Self::IfRoom
+        }
+    }
 }
 
 fn store_of(node: &Operations) -> Option<Store> {
     node.store.upgrade().map(|store| Store::clone(&store))
 }
 
-/// Unpacks a file, if a pack stands for it. The version that the source has named later stays. If the file `must_stay`
-/// and has no spare room, its pack is dissolved, or else others are evicted.
+/// Unpacks a file, if a pack stands for it. The version that the source has named later stays. If the file must always
+/// stay and has no spare room, its pack is dissolved, or else others are evicted. Returns the folder of the pack.
 ///
 /// If the caller `is_anonymous`, a private pack stays closed, because its file would hide a public copy on a peer.
 #[dfnode_base::compiled_once]
 pub(super) async fn unpack(
     node: &Operations,
     task: TaskId,
-    Purpose {
-        must_stay,
-        is_anonymous,
-    }: Purpose,
-) -> Option<()> {
+    Purpose { stay, is_anonymous }: Purpose,
+) -> Option<Url> {
     let store = store_of(node).filter(|store| store.may_be_in_pack(task))?;
     let own = store.clone();
     let found = spawn_blocking(move || own.find_in_pack(task)).await;
@@ -112,6 +132,11 @@ pub(super) async fn unpack(
         return None;
     }
     let (pack, _in_use) = (found.pack, enter(node, &store, &found).await?);
+    let folder = found.table.folder.parse().ok();
+    if stay == Stay::BesidePack {
+        let settling = spawn_blocking(move || store.settle_beside_pack(task, pack));
+        return settling.await.ok().and(folder);
+    }
     let (commands, own, flushing) = (node.commands.clone(), store.clone(), store.clone());
     let settle = move || {
         let is_settled = own.settle(task, Room::Spare);
@@ -130,7 +155,7 @@ pub(super) async fn unpack(
     };
     // The work must end even if the caller leaves.
     let is_settled = tokio::spawn(finishing.boxed()).await.ok()??;
-    if must_stay && !is_settled {
+    if stay == Stay::Always && !is_settled {
         let own = store.clone();
         if spawn_blocking(move || own.can_dissolve(pack)).await.ok()? {
             dissolve(node, &store, pack, IfFull::KeepPack).await.ok()?;
@@ -145,7 +170,7 @@ pub(super) async fn unpack(
             store.save_unpacked().await;
         }
     });
-    Some(())
+    folder
 }
 
 /// Makes a file a task, which stays for as long as the pin.

@@ -223,9 +223,10 @@ fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
     let mut taken = Vec::new();
     for entry in work.dirty.values() {
         let is_held = inner.catalog().is_held(entry.task);
-        let Some(snapshot) = entry.snapshot(work.is_requested(), is_held) else {
+        let Some(mut snapshot) = entry.snapshot(work.is_requested(), is_held) else {
             continue;
         };
+        snapshot.change.spare_uses = inner.catalog().standing(entry.task).uses();
         let file = if snapshot.needs_sync {
             entry.file_to_sync()
         } else {

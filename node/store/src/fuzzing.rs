@@ -3,7 +3,9 @@
 use dfnode_tracker::{Holds, MAX_BLOCKS, SignedBatch, TaskId};
 
 use super::index::indexed;
-use super::record::{BegunRecord, Kind, Record, TaskRecord, Unreadable, frame, framed, unframe};
+use super::record::{
+    BegunRecord, Kind, Record, SpareCopyRecord, TaskRecord, Unreadable, frame, framed, unframe,
+};
 use dfnode_testkit::input::Input;
 
 /// Checks that bad checksums are rejected, records round-trip, and a task's blocks are within its version's bounds.
@@ -18,6 +20,8 @@ pub fn record(bytes: &[u8]) {
     let holds = framed(1, Kind::Have, input.chunk()).expect("a small body");
     let batch = framed(1, Kind::Batch, input.0).expect("a small body");
     let begun = framed(1, Kind::Begun, input.0).expect("a small body");
+    let spare = framed(1, Kind::SpareCopy, input.0).expect("a small body");
+    reads_back::<SpareCopyRecord>(&spare);
     reads_back::<TaskRecord>(&task);
     reads_back::<Holds>(&holds);
     reads_back::<SignedBatch>(&batch);

@@ -31,6 +31,7 @@ pub mod holds;
 mod index;
 mod inner;
 mod lent;
+mod locate;
 mod lock;
 #[doc(hidden)]
 pub mod loose;
@@ -85,6 +86,8 @@ pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 #[doc(hidden)]
 pub use self::handover::Handover;
 use self::inner::Inner;
+#[doc(hidden)]
+pub use self::locate::{Located, Location};
 use self::lock::FolderLock;
 pub use self::portion::{DEFAULT_SHARE_SPACE, Portion};
 pub use self::progress::{Progress, WriteFailure};

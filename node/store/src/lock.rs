@@ -44,7 +44,8 @@ impl FolderLock {
         let mut file = private_file::open(&path).map_err(failed)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
+            // SMB reports a lock that is held as `ACCESS`.
+            Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::ACCESS) => {
                 let mut holder = String::new();
                 // The holder's name only improves the error message.
                 let _ = file.read_to_string(&mut holder);

@@ -6,7 +6,7 @@
 
 mod list;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) use self::list::LooseFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::packs::InPack;
-use crate::{About, Pin, PutError, Store, StoreEvent};
+use crate::{About, Pin, PutError, Store, StoreEvent, TaskSummary};
 
 /// The limit on the memory of the loose files that are not in use. Each counts [`ENTRY_BYTES`] more.
 const MAX_LOOSE_BYTES: u64 = 32 * 1024 * 1024;
@@ -131,12 +131,6 @@ impl Store {
             && catalog.entry(task).is_some_and(|it| it.is_loose())
     }
 
-    pub(crate) fn loose_tasks(&self) -> BTreeSet<TaskId> {
-        let mut tasks: BTreeSet<_> = self.loose_files().iter().map(|it| it.task).collect();
-        tasks.retain(|task| self.is_loose(*task));
-        tasks
-    }
-
     /// Makes verified `bytes` a loose file, which replaces what the task has.
     ///
     /// # Errors
@@ -174,6 +168,36 @@ impl Store {
             self.note_settled(task);
         }
         is_settled
+    }
+
+    /// Writes a loose file to the disk, evicting others than its `pack` first. The pack goes on standing for it. Blocking.
+    pub fn settle_beside_pack(&self, task: TaskId, pack: TaskId) {
+        self.touch(pack);
+        self.make_regular(pack);
+        if let Some(entry) = self.inner().entry(task) {
+            self.inner().settle(&entry, Room::Any);
+            self.relist(&entry);
+        }
+    }
+
+    /// Whether the task of a file can go, because a pack stands for the same version and is as public. Otherwise no
+    /// pack stands for it from now on. Blocking.
+    pub fn can_return_to_pack(&self, task: TaskId) -> bool {
+        let (Some(own), Some(found)) = (self.summary(task), self.find_in_pack(task)) else {
+            return false;
+        };
+        let is_as_public = |it: TaskSummary| it.meta.public || !own.meta.public;
+        let is_copy = own.meta.version == found.row().version()
+            && self.summary(found.pack).is_some_and(is_as_public);
+        if !is_copy
+            && self
+                .locate(task, None)
+                .is_some_and(|it| it.pack().is_none())
+        {
+            self.note_unpacked(task);
+        }
+        // Another job may wait for its copies.
+        is_copy && !self.is_loose(task) && !self.inner().catalog().is_protected(task)
     }
 
     /// The loose files that must leave the memory, by [`Self::release_loose`].

@@ -8,6 +8,8 @@
 //!
 //! All methods block briefly if a pack has the file.
 
+mod count;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -134,7 +136,8 @@ struct State {
 
 struct Known {
     pack: TaskId,
-    unpacked: BTreeSet<usize>,
+    /// The index and the [fingerprint] of each file that it no longer stands for.
+    unpacked: BTreeMap<usize, u64>,
     awaited: Weak<()>,
 }
 
@@ -149,7 +152,7 @@ impl State {
         for (pack, index) in lines {
             // The pack may have gone and come again.
             let known = self.numbers.get(&pack).and_then(|it| self.packs.get(it));
-            let is_due = known.is_some_and(|it| it.unpacked.contains(&index));
+            let is_due = known.is_some_and(|it| it.unpacked.contains_key(&index));
             let Some(path) = self.path(pack).filter(|_| is_due) else {
                 continue;
             };
@@ -170,11 +173,16 @@ impl State {
         Some(self.path(pack)?.with_extension(extension))
     }
 
-    fn read(&self, pack: TaskId) -> Option<(Table, BTreeSet<usize>)> {
+    fn read(&self, pack: TaskId) -> Option<(Table, BTreeMap<usize, u64>)> {
         let text = fs::read_to_string(self.path(pack)?).ok()?;
         let mut lines = text.lines();
-        let table = serde_json::from_str(lines.next()?).ok()?;
-        Some((table, lines.filter_map(|it| it.parse().ok()).collect()))
+        let table: Table = serde_json::from_str(lines.next()?).ok()?;
+        let unpacked = lines.filter_map(|line| {
+            let index: usize = line.parse().ok()?;
+            Some((index, fingerprint(table.rows.get(index)?.task)))
+        });
+        let unpacked = unpacked.collect();
+        Some((table, unpacked))
     }
 
     fn table(&mut self, pack: TaskId) -> Option<Arc<Table>> {
@@ -198,7 +206,7 @@ impl State {
             self.index.extend(entries);
             let known = Known {
                 pack,
-                unpacked: BTreeSet::new(),
+                unpacked: BTreeMap::new(),
                 awaited: Weak::new(),
             };
             self.packs.insert(number, known);
@@ -216,7 +224,7 @@ impl State {
         let pack = self.packs.get(&number)?.pack;
         let table = self.table(pack)?;
         let index = table.rows.iter().position(|row| row.task == task)?;
-        let is_unpacked = self.packs.get(&number)?.unpacked.contains(&index);
+        let is_unpacked = self.packs.get(&number)?.unpacked.contains_key(&index);
         Some(InPack {
             pack,
             table,
@@ -314,7 +322,7 @@ impl Store {
         let known = state.enter(pack, table);
         let known = known.ok_or(io::ErrorKind::QuotaExceeded)?;
         let token = known.awaited.upgrade().unwrap_or_default();
-        (known.awaited, known.unpacked) = (Arc::downgrade(&token), BTreeSet::new());
+        (known.awaited, known.unpacked) = (Arc::downgrade(&token), BTreeMap::new());
         Ok(Awaited { _token: token })
     }
 
@@ -367,18 +375,8 @@ impl Store {
         let number = *state.numbers.get(&pack)?;
         let (table, known) = (state.table(pack)?, state.packs.get(&number)?);
         let rows = table.rows.iter().enumerate();
-        let left = rows.filter(|(index, _)| !known.unpacked.contains(index));
+        let left = rows.filter(|(index, _)| !known.unpacked.contains_key(index));
         Some(left.map(|(_, row)| row.task).collect())
-    }
-
-    /// How many files a task counts as. A loose file counts for itself, and not for its pack.
-    #[doc(hidden)]
-    pub fn file_count(&self, task: TaskId) -> u32 {
-        let count = self.files_of_pack(task).map_or(1, |files| {
-            let loose = self.loose_tasks();
-            files.iter().filter(|it| !loose.contains(it)).count()
-        });
-        count.try_into().unwrap_or(u32::MAX)
     }
 
     /// Whether a pack may have bytes of a file. It reads no table.
@@ -442,7 +440,7 @@ impl Store {
         for InPack { pack, index, .. } in state.places(task, |pack| self.has_all(pack)) {
             let known = state.numbers.get(&pack);
             let known = known.and_then(|number| state.packs.get_mut(number));
-            if known.is_some_and(|it| it.unpacked.insert(index)) {
+            if known.is_some_and(|it| it.unpacked.insert(index, fingerprint(task)).is_none()) {
                 lines.push((pack, index));
             }
         }

@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
+use dfnode_tracker::eviction::Standing;
 use dfnode_tracker::{BlockSet, TaskId};
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -89,12 +90,27 @@ pub(super) fn reopen(
             if !restore(&inner, &mut found, &mut tasks) {
                 unreachable.insert(found.task);
             }
+            if let Some(spare) = loaded.spare_copies.remove(&found.task)
+                && spare.generation == found.record.generation
+            {
+                let standing = Standing::with_uses(spare.uses);
+                inner.catalog().set_standing(found.task, standing);
+            }
             if is_lent && let Some(entry) = inner.entry(found.task) {
                 inner.committer.touch(&entry, 0);
             }
         } else {
             warn!(task = %found.task.short(), "dropping a cached file, because it is missing from the disk or too short");
             inner.committer.schedule_removal(found.task);
+        }
+    }
+    for task in loaded.spare_copies.into_keys() {
+        // An older release has removed it.
+        if inner.catalog().is_packed(task).is_none()
+            && !inner.catalog().is_held(task)
+            && !loaded.newer.contains(&task)
+        {
+            inner.committer.schedule_removal(task);
         }
     }
     let lost = task_files(folder, |task, _| is_lost(&inner, task)).map_err(failed)?;

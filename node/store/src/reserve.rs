@@ -131,7 +131,14 @@ impl Store {
     /// Keeps a stored task from being a spare copy.
     #[doc(hidden)]
     pub fn make_regular(&self, task: TaskId) {
-        self.inner().catalog().set_standing(task, Standing::REGULAR);
+        let mut catalog = self.inner().catalog();
+        let was_spare = catalog.standing(task).is_spare();
+        catalog.set_standing(task, Standing::REGULAR);
+        drop(catalog);
+        // The index must learn of the change.
+        if was_spare {
+            self.touch(task);
+        }
     }
 
     /// Removes a task even if it is pinned, and returns the bytes freed. Open descriptors stay readable.

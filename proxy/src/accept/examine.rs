@@ -181,8 +181,10 @@ pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> Ver
     verdict
 }
 
-/// Whether the cluster may be able to stand in for `origin`. For a hub that depends on the model.
+/// Whether the cluster may be able to stand in for `origin`. For a hub that depends on the model, and for a store on the
+/// object.
 pub(super) async fn can_stand_in(shared: &ProxyContext, origin: &Origin) -> bool {
     let is_hub = shared.servers().hubs_at(origin).next().is_some();
-    is_hub || Box::pin(outage::has_notes(&shared.registries, origin)).await
+    let is_store = shared.servers().stores.iter().any(|it| it.serves(origin));
+    is_hub || is_store || Box::pin(outage::has_notes(&shared.registries, origin)).await
 }

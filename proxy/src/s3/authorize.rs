@@ -8,15 +8,16 @@
 
 use std::sync::Arc;
 
-use dfnode_content::upstream::strip;
+use dfnode_content::upstream::{body, strip};
 use dfnode_http::{Body, copy, drain};
 use dfnode_node::source::{Held, held, named_version};
 use hyper::header::{
-    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, DATE, ETAG, HeaderValue, IF_NONE_MATCH, RANGE,
-    SET_COOKIE,
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, DATE, ETAG, HOST, HeaderValue, IF_NONE_MATCH,
+    RANGE, SET_COOKIE,
 };
 use hyper::{Request, Response, StatusCode};
 use tokio::time::timeout;
+use url::{Position, Url};
 
 use super::grants::Grant;
 use super::{Client, is_signed, request};
@@ -31,8 +32,12 @@ pub(super) enum Verdict {
     Answered(Response<Body>, Bypass),
 }
 
-/// Asks the store. On an error the client's request must be relayed.
-pub(super) async fn check(client: &Client<'_>) -> Result<Verdict, Bypass> {
+/// Asks the store. On an error the client's request must be relayed. A `public` version needs no right, so its grant
+/// serves every client.
+pub(super) async fn check(
+    client: &Client<'_>,
+    public: Option<Arc<Grant>>,
+) -> Result<Verdict, Bypass> {
     if !is_signed(&client.request, &RANGE) {
         return with_first_byte(client).await;
     }
@@ -46,7 +51,7 @@ pub(super) async fn check(client: &Client<'_>) -> Result<Verdict, Bypass> {
             && client.read.wanted.within(grant.length).is_some()
     };
     let mut question = copy(&client.request);
-    let known = grants.granted.get(&key).filter(covers);
+    let known = grants.granted.get(&key).or(public).filter(covers);
     let _turn = known.is_none().then_some(turn);
     if let Some(grant) = &known {
         let etag = grant.etag.clone();
@@ -89,6 +94,25 @@ async fn with_first_byte(client: &Client<'_>) -> Result<Verdict, Bypass> {
         drain(answer).await;
     }
     grant.map(Verdict::Granted).ok_or(Bypass::Response)
+}
+
+/// What the store gives at `url` to a request without any credential.
+pub(super) async fn anonymously(
+    client: &Client<'_>,
+    url: &Url,
+) -> Result<Arc<Grant>, Option<StatusCode>> {
+    let mut question = Request::get(&url[Position::BeforePath..]).header(RANGE, "bytes=0-0");
+    if let Some(host) = client.request.headers().get(HOST) {
+        question = question.header(HOST, host);
+    }
+    let question = question.body(body::empty()).map_err(|_| None)?;
+    let answer = send(client, question).await.map_err(|_| None)?;
+    let status = answer.status();
+    let grant = grant_of(&answer).filter(|_| status.is_success());
+    if status != StatusCode::OK {
+        drain(answer).await;
+    }
+    grant.ok_or(Some(status))
 }
 
 async fn send(client: &Client<'_>, question: Request<Body>) -> Result<Response<Body>, Bypass> {

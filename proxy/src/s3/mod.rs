@@ -1,31 +1,35 @@
 //! Serves the clients of S3 stores.
 //!
 //! `request` says which object a request reads, or why it must be relayed. `authorize` sends the client's own signed
-//! request to the store, at the cost of few bytes. The node then reads that version with its own key, or else with the
-//! client's request, unless the signature covers a range. `ahead` fetches the ranges that a client will ask for next.
-//! `listing` tells the catalogue what a client has listed.
+//! request to the store, at the cost of few bytes. `fetch` chooses the credential with which the node then reads that
+//! version, under the same name as `dfnode get`. `ahead` fetches the ranges that a client will ask for next. `listing` tells
+//! the catalogue what a client has listed, and `outage` serves public objects while the store is down.
 
 mod ahead;
 mod authorize;
+mod fetch;
 mod grants;
 mod listing;
+mod outage;
 mod readers;
 mod request;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::upstream::{head, strip, url_of};
+use dfnode_content::upstream::{head, strip};
 use dfnode_http::{Body, classify};
 use dfnode_node::get::Fetch;
-use hyper::header::{AUTHORIZATION, HeaderMap, RANGE};
+use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::{Method, Request, Response};
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use self::authorize::Verdict;
 pub(crate) use self::grants::Grants;
 pub(crate) use self::listing::Listing;
+use self::outage::StandIn;
 pub(crate) use self::readers::Readers;
 use self::request::Read;
 pub(crate) use self::request::{Object, Store, is_signed};
@@ -50,7 +54,15 @@ pub(crate) async fn serve(
     let url = object.url(None).filter(|_| request.method() == Method::GET);
     let is_latest = Read::of(&request).is_ok_and(|read| read.version.is_none());
     let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
-    let answer = share_or_relay(shared, origin, object, request).await;
+    let stand_in = StandIn::of(shared, origin, object, &request);
+    let answering = Box::pin(share_or_relay(shared, origin, object, request));
+    let answer = match &stand_in {
+        Some(stand_in) => match Box::pin(stand_in.unless_down(answering)).await {
+            ControlFlow::Break(cached) => return cached,
+            ControlFlow::Continue(answer) => answer,
+        },
+        None => answering.await,
+    };
     // Even a shared response may come from another copy than that of the object's `s3://` URL.
     if let Some(url) = url.and_then(|url| dfnode_source::normalize(&url).ok()) {
         let class = classify(answer.status(), answer.headers());
@@ -114,13 +126,10 @@ struct Client<'a> {
 impl Client<'_> {
     async fn serve(self, object: &Object, account: Account) -> Result<Response<Body>, Bypass> {
         let (shared, origin) = (self.shared, self.origin);
-        let mut fetch = match self.with_node_key(object).await {
-            Some(fetch) => fetch,
-            None => self.with_client_signature()?,
-        };
+        let (fetch, public) = Box::pin(fetch::choose(&self, object)).await?;
         sparse::check(shared, self.read.wanted, || fetch.clone()).await?;
         let asked = Instant::now();
-        let grant = match Box::pin(authorize::check(&self)).await? {
+        let grant = match Box::pin(authorize::check(&self, public.clone())).await? {
             Verdict::Granted(grant) => grant,
             Verdict::Answered(answer, why) => {
                 shared
@@ -135,6 +144,15 @@ impl Client<'_> {
         let wanted = self.read.wanted.without_suffix(Some(length));
         let wanted = wanted.ok_or(Bypass::Range)?;
         let range = wanted.within(length).ok_or(Bypass::Refused)?;
+        // The node takes the store's answer as one to its own request, which then has no credential.
+        if public.is_some_and(|it| it.version != version) {
+            shared
+                .s3_grants
+                .granted
+                .remove(&Grants::key_of_public(&fetch.url));
+            return Err(Bypass::Response);
+        }
+        let mut fetch = Box::pin(fetch::or_on_web(&self, fetch, version)).await;
         (fetch.seen, fetch.max_age) = (Some((version, Instant::now())), Some(Duration::ZERO));
         let failed = || {
             shared.stats.fallbacks.add(1);
@@ -161,28 +179,5 @@ impl Client<'_> {
         };
         let answer = part(shared, origin, self.request, fetch, started, wanted, whole);
         answer.await.ok_or(Bypass::NodeFailed)
-    }
-
-    async fn with_node_key(&self, object: &Object) -> Option<Fetch> {
-        let url = object.url(self.read.version.as_deref())?;
-        let fetch = self.shared.node.with_own_key(&url).await;
-        let unusable = |error: &String| {
-            if self.shared.s3_grants.is_first_failure(error) {
-                warn!(host = %self.origin.authority, "{error}; objects are read without that key");
-            }
-        };
-        fetch.inspect_err(unusable).ok()?
-    }
-
-    /// The node can add a range to a request whose signature covers none.
-    fn with_client_signature(&self) -> Result<Fetch, Bypass> {
-        if is_signed(&self.request, &RANGE) {
-            return Err(Bypass::NoKey);
-        }
-        let url = url_of(self.origin, &self.request).ok_or(Bypass::OtherTarget)?;
-        let mut fetch = Fetch::new(url);
-        fetch.headers = request::for_source(&self.request)?;
-        fetch.filter = vec![request::OPERATION.to_owned()];
-        Ok(fetch)
     }
 }

@@ -71,6 +71,12 @@ impl Store {
         }
     }
 
+    /// Whether `origin` is this store, or one of its buckets.
+    pub(crate) fn serves(&self, origin: &Origin) -> bool {
+        self.object(origin, &Uri::from_static("/bucket/key"))
+            .is_some()
+    }
+
     /// The object that a request to `origin` is for, if it is one of this store.
     pub(crate) fn object(&self, origin: &Origin, uri: &Uri) -> Option<Object> {
         let (own, asked) = (&self.origin.authority, &origin.authority);
@@ -125,8 +131,15 @@ pub(super) struct Read {
 
 impl Read {
     pub(super) fn of(request: &Request<Body>) -> Result<Self, Bypass> {
+        if request.method() == Method::HEAD {
+            return Err(Bypass::NoContent);
+        }
+        Self::of_get_or_head(request)
+    }
+
+    pub(super) fn of_get_or_head(request: &Request<Body>) -> Result<Self, Bypass> {
         match *request.method() {
-            Method::GET if request.body().is_end_stream() => {}
+            Method::GET | Method::HEAD if request.body().is_end_stream() => {}
             Method::GET | Method::HEAD | Method::OPTIONS => return Err(Bypass::NoContent),
             _ => return Err(Bypass::Write),
         }
@@ -200,6 +213,19 @@ pub(super) fn for_source(request: &Request<()>) -> Result<Vec<(String, String)>,
         }
     }
     Ok(kept)
+}
+
+/// The headers of an unsigned request by which a bucket's policy or a gateway may tell it from anybody's, such as `Referer`.
+pub(super) fn claims(request: &Request<()>) -> Result<Vec<(String, String)>, Bypass> {
+    let is_usual = |name: &HeaderName| {
+        HeaderRole::of(name.as_str()) == HeaderRole::Neutral
+            || LOGIN_HEADERS.contains(&name.as_str())
+            || name.as_str().starts_with("accept")
+            || name.as_str().starts_with("if-")
+    };
+    let others = request.headers().iter().filter(|(name, _)| !is_usual(name));
+    let as_text = others.map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.into())));
+    as_text.collect::<Option<_>>().ok_or(Bypass::Header)
 }
 
 /// All that tells one caller of one object from another, and stays the same from one request to the next.

@@ -54,6 +54,10 @@ const CONTENT_HEADERS: &[HeaderName] = &[
     VARY,
 ];
 
+/// The `Warning` of a response that the cluster gives in its source's place.
+pub(crate) const UNCONFIRMED: HeaderValue =
+    HeaderValue::from_static("111 dfnode \"unconfirmed: the source is down\"");
+
 /// Whether a rule matches the request's URL.
 pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Request<()>) -> bool {
     let rules = shared.rules.borrow();
@@ -300,6 +304,11 @@ pub(crate) fn note_given(shared: &ProxyContext, url: &Url, version: Option<Versi
     }
 }
 
+/// The version of a file that a client has got last, if that is known.
+pub(crate) fn last_given(shared: &ProxyContext, url: &Url) -> Option<VersionId> {
+    shared.last_given.get(&name_of(url))
+}
+
 /// A short name for a URL.
 fn name_of(url: &Url) -> [u8; 32] {
     *blake3::hash(url.as_str().as_bytes()).as_bytes()
@@ -346,7 +355,7 @@ async fn without_source(
     // A coordinator may know the length of a file that no host has any more.
     started.stream.wait_for_content().await.ok()?;
     // So may a reader of ranges, unless this is the version that the proxy gave out last.
-    let given = shared.last_given.get(&name_of(&get.url));
+    let given = last_given(shared, &get.url);
     let is_last_given = given.is_some() && given == started.stream.version();
     if !is_last_given && matches!(wanted, RequestedRange::From(1.., _)) {
         return None;
@@ -360,13 +369,12 @@ async fn without_source(
         note_given(shared, &get.url, None);
     }
     warn!(host = %origin.authority, "the source is down; serving an unconfirmed version of a file from the cluster");
-    let stale = HeaderValue::from_static("111 dfnode \"unconfirmed: the source is down\"");
     let whole = Whole {
         length,
         validator: Validator::Unknown,
         date: None,
         version: started.stream.version(),
-        about: HeaderMap::from_iter([(WARNING, stale)]),
+        about: HeaderMap::from_iter([(WARNING, UNCONFIRMED)]),
     };
     part(shared, origin, request, get, started, wanted, whole).await
 }

@@ -179,6 +179,7 @@ async fn a_replica_takes_deltas_against_its_base() {
     let mut tasks = cluster.node(0).tasks().await.into_iter();
     let view = tasks.find(|view| view.task != base).unwrap();
     let replica = Replica {
+        job: None,
         name: ReplicaName::Task(view.task),
         version: view.version.unwrap(),
         url: origin.url("/new"),

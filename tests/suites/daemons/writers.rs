@@ -29,6 +29,8 @@ fn a_waiting_command_finds_its_file_right() {
     wait_until("the download", || node.tasks() == 1);
     first.signal(Signal::STOP);
     let mut second = start_waiting(node, &["get", &url, "-o", "out"]);
+    wait_until("the reminder", || second.log().contains("still waiting"));
+    assert!(second.log().contains("suspended"), "{}", second.log());
     first.signal(Signal::CONT);
     assert!(first.wait().success() && second.wait().success());
     assert!(second.log().contains("out: unchanged"), "{}", second.log());

@@ -70,7 +70,8 @@ impl Task {
         wish.named.is_some()
             || self.is_replica
             || self.authorized_version == Some(meta.version)
-            || (meta.public && !wish.credentialed)
+            // A caller that may not ask the source gets a public version, whatever its credentials.
+            || (meta.public && !(wish.credentialed && wish.can_read))
     }
 
     /// Asks the source to authorize the callers for this version, unless they are authorized or a running read will

@@ -4,10 +4,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 
 use anyhow::Context as _;
-use dfnode_content::abilities::Abilities;
+use dfnode_content::abilities::{Abilities, try_lock};
 use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::Listed;
@@ -102,8 +101,9 @@ impl Blob<'_> {
         let Ok(file) = self.snapshot.open_lock(self.digest) else {
             return Turn::Ours(None);
         };
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match try_lock(&file) {
             Err(Errno::WOULDBLOCK) => Turn::Theirs,
+            Err(_) if self.snapshot.has_soft_lock(self.digest) => Turn::Theirs,
             // Some versions of the library remove the file when they release it.
             Ok(()) if file.metadata().is_ok_and(|it| it.nlink() == 0) && self.has_other(&file) => {
                 Turn::Theirs

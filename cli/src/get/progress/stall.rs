@@ -28,6 +28,8 @@ pub(super) enum Awaited {
     Data { host: String, cell: WaitReasonCell },
     /// This process is writing what it has received.
     Output,
+    /// Another program writes the output with this name.
+    Writer(String),
     /// Several files are on their way, alone or in packs, and may be in any step.
     Files,
 }
@@ -73,6 +75,9 @@ impl Stall {
         Some(match &self.awaited {
             Awaited::Node => format!("waiting for this host's node to answer ({seconds} s)"),
             Awaited::Files => format!("waiting for the remaining files ({seconds} s)"),
+            Awaited::Writer(output) => format!(
+                "still waiting for another program that writes {output} ({seconds} s); if you have suspended it, resume or end it"
+            ),
             Awaited::Output => format!("waiting for the output to be written ({seconds} s)"),
             Awaited::Data { .. } if figures.length == Some(figures.done) => {
                 format!("all bytes have arrived; waiting for their verification ({seconds} s)")

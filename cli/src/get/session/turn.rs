@@ -231,17 +231,24 @@ impl Session<'_> {
         mut ask: impl FnMut() -> Turn<T>,
     ) -> Result<Option<T>, Failure> {
         let ([mut period, longest], began) = (LOCK_PERIODS, Clock::now());
+        let output = || self.report.output.replace(char::is_control, "?");
+        let mut has_waited = false;
         loop {
             if let Turn::Ours(lock) = ask() {
+                if has_waited {
+                    self.progress.waits_for_node();
+                }
                 return Ok(lock);
             }
             self.remaining_request()?;
+            if !std::mem::replace(&mut has_waited, true) {
+                self.progress.waits_for_writer(output());
+            }
             if Clock::now().saturating_since(began) >= LONG_WAIT
                 && !self.shared.has_told_of_writer.swap(true, Ordering::Relaxed)
             {
-                let output = self.report.output.replace(char::is_control, "?");
-                self.progress
-                    .note(&format!("waiting for another program that writes {output}"));
+                let note = format!("waiting for another program that writes {}", output());
+                self.progress.note(&note);
             }
             self.unless_stopped(sleep(period)).await?;
             period = longest.min(period * 2);

@@ -276,7 +276,7 @@ impl Version<'_> {
             let (report, files) = outcome?;
             self.report.add(&report);
             done += files;
-            self.progress.show_count(done, list.files.len());
+            self.progress.show_count(done, list.files.len(), false);
         }
         Ok(())
     }

@@ -107,8 +107,20 @@ fn from_yaml(yaml: &str) -> anyhow::Result<File> {
     Ok(file)
 }
 
-/// Names a code fence or a tab, which the parser calls only a "character that cannot start any token".
+/// Names a special space, a code fence or a tab, of which the parser says nothing that helps.
 fn explain(yaml: &str, error: &anyhow::Error) -> Option<anyhow::Error> {
+    let is_odd = |it: char| it.is_whitespace() && !it.is_ascii();
+    let has_odd_space = |line: &str| {
+        line.split(['#', '"', '\''])
+            .next()
+            .is_some_and(|it| it.contains(is_odd))
+    };
+    if let Some(index) = yaml.lines().position(has_odd_space) {
+        return Some(anyhow!(
+            "line {} has a no-break or other special space, as text from a web page does; replace it with an ordinary one",
+            index + 1
+        ));
+    }
     let place = error.downcast_ref::<yaml_serde::Error>()?.location()?;
     let is_fence = |line: &str| {
         ["```", "~~~"]
@@ -233,6 +245,11 @@ mod tests {
         for (yaml, words) in [
             ("owner: a\npins:\n\t- name: x\n", "line 3 has a tab"),
             ("pins:\n- name: x\n\thosts: 2\n", "line 3 has a tab"),
+            ("owner:\u{a0}a\npins: []\n", "line 1 has a no-break"),
+            (
+                "owner: a\npins:\n\u{a0} - name: b\n",
+                "line 3 has a no-break",
+            ),
             ("```yaml\nowner: a\n```\n", "line 1 is a Markdown code"),
             ("~~~\nowner: a\n~~~\n", "line 1 is a Markdown code"),
             ("owner: a\n```\n", "line 2 is a Markdown code"),

@@ -47,7 +47,7 @@ impl Credential {
             .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()))
             .collect();
         let mut proofs = secrets(&request.url, &request.headers, request.auth());
-        proofs.extend(unselecting_query(&request.url, &request.filter));
+        proofs.extend(unselecting_query(request.location(), &request.filter));
         let of_share = Address::of(&request.url).filter(|address| address.key.is_some());
         proofs.extend(of_share.map(|address| (String::new(), address.to_string())));
         let proof = hash(&mut proofs, key);

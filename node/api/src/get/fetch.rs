@@ -1,5 +1,6 @@
 //! The typed request for a download.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use dfnode_base::limits::Limiter;
 use dfnode_credentials::KeyAccess;
 use dfnode_http::Allowlist;
 use dfnode_source::hubs::{Expected, File, Place};
-use dfnode_source::pack::{self, Pack, PackedFile};
+use dfnode_source::pack::{Pack, PackedFile};
 use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
 use dfnode_tracker::{Extent, TaskId, VersionId};
@@ -45,6 +46,8 @@ pub struct Fetch {
     #[serde(skip)]
     is_to_keep: bool,
     #[serde(skip)]
+    is_preheat: bool,
+    #[serde(skip)]
     is_unconfirmed: bool,
     #[serde(skip)]
     is_proved: bool,
@@ -65,6 +68,10 @@ pub struct Fetch {
     version: Option<Box<VersionId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     packing: Option<Box<Packing>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    batch: Option<u64>,
+    #[serde(skip)]
+    location: Option<Box<Url>>,
 }
 
 /// The files of a folder that a caller wants as a pack.
@@ -212,6 +219,60 @@ impl Fetch {
     pub const fn for_keeping(mut self) -> Self {
         self.is_to_keep = true;
         self
+    }
+
+    /// Marks the request as one for a preheat, after which a packed file returns to its pack.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_preheat(mut self, is_preheat: bool) -> Self {
+        self.is_preheat = is_preheat;
+        self
+    }
+
+    /// Whether the request is for a preheat.
+    #[doc(hidden)]
+    pub const fn is_preheat(&self) -> bool {
+        self.is_preheat
+    }
+
+    /// Has the views count the download for the folder, model or job that its caller has reported under this number.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn in_batch(mut self, number: Option<u64>) -> Self {
+        self.batch = number;
+        self
+    }
+
+    /// The number of its batch, if any.
+    #[doc(hidden)]
+    pub const fn batch(&self) -> Option<u64> {
+        self.batch
+    }
+
+    /// Has a store's object requested at this web URL, for which a client of the proxy has signed. The request's own URL
+    /// still names the task. The node adds no key of its own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn served_at(mut self, location: Url) -> Self {
+        self.location = Some(Box::new(location));
+        self
+    }
+
+    /// The URL that the source is asked for.
+    #[doc(hidden)]
+    pub fn location(&self) -> &Url {
+        self.location.as_deref().unwrap_or(&self.url)
+    }
+
+    /// The request as its source sees it.
+    #[doc(hidden)]
+    pub fn at_location(&self) -> Cow<'_, Self> {
+        let Some(location) = &self.location else {
+            return Cow::Borrowed(self);
+        };
+        let mut moved = self.clone();
+        moved.request.url.clone_from(location);
+        Cow::Owned(moved)
     }
 
     /// Whether a hold will keep the file.
@@ -383,13 +444,20 @@ impl Fetch {
         self
     }
 
-    /// The request as the log and the journal name it, if it is for a pack.
+    /// The number of files, if the request is for a pack that the node has yet to check.
     #[doc(hidden)]
-    pub fn named_as_pack(&self) -> Option<Box<Self>> {
-        let url = pack::url_of(&self.url, &self.packing.as_ref()?.files, "");
-        let mut named = Box::new(self.clone());
-        named.request.url = url;
-        Some(named)
+    pub fn packed_files(&self) -> Option<usize> {
+        self.packing.as_ref().map(|it| it.files.len())
+    }
+
+    /// Whether nothing in a folder's request is meant for each file by itself, so that its files can come in packs.
+    #[doc(hidden)]
+    pub fn may_pack(&self) -> bool {
+        self.source == SourcePolicy::Auto
+            && self.filter.is_empty()
+            && self.local_limit.is_none()
+            && self.allowlist.is_none()
+            && !self.has_choices()
     }
 
     /// Takes the files that the caller wants as a pack, if it does.
@@ -416,14 +484,14 @@ impl Fetch {
     #[doc(hidden)]
     pub fn drop_login(&mut self) {
         self.request.headers.clear();
-        self.auth = None;
+        (self.auth, self.location) = (None, None);
     }
 
     /// Builds a request to the source on behalf of this caller.
     #[doc(hidden)]
     pub fn for_source(&self, extent: Extent, limits: Vec<Limiter>) -> ReadRequest {
         let what = SourceRequest {
-            url: self.url.clone(),
+            url: self.location().clone(),
             headers: self.headers.clone(),
             extent,
             from: 0,
@@ -477,7 +545,7 @@ impl Fetch {
         if origin(&url) != origin(&self.url) {
             self.drop_credentials();
         }
-        self.request.url = url;
+        (self.request.url, self.location) = (url, None);
         self
     }
 
@@ -501,6 +569,7 @@ impl Fetch {
             claim: _,
             is_background: _,
             is_to_keep: _,
+            is_preheat: _,
             is_unconfirmed: _,
             is_proved: _,
             draft: _,
@@ -511,6 +580,8 @@ impl Fetch {
             after_task: None,
             version: None,
             packing: None,
+            batch: None,
+            location: None,
         } = self
         else {
             return None;
@@ -538,6 +609,7 @@ impl From<GetRequest> for Fetch {
             claim: None,
             is_background: false,
             is_to_keep: false,
+            is_preheat: false,
             is_unconfirmed: false,
             is_proved: false,
             draft: DraftOffer::Impossible,
@@ -548,6 +620,8 @@ impl From<GetRequest> for Fetch {
             after_task: None,
             version: None,
             packing: None,
+            batch: None,
+            location: None,
         }
     }
 }

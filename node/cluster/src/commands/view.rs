@@ -74,12 +74,14 @@ pub struct FindContent {
     pub host: Option<String>,
 }
 
-/// Lists running and recent downloads.
+/// Lists running and recent downloads. A folder, model, image or share is one, unless the search matches only its files.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct FindDownloads {
     /// A part of their names.
     pub search: String,
+    /// The id of such a download, whose running and last files are wanted.
+    pub within: Option<String>,
     /// Counts only the hosts on which they have this state.
     pub state: Option<State>,
     /// How many to list: 50, and at most 100.
@@ -303,20 +305,29 @@ pub(crate) async fn downloads(
     actor: Actor,
     request: FindDownloads,
 ) -> Result<DownloadList, Error> {
+    let within = request.within.filter(|it| !it.is_empty()).map(Text::from);
     let question = Question::Downloads {
         search: searchable(&request.search),
         state: request.state,
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
+        within: within.clone(),
     };
-    let gathered = Asker::new(view, actor)?
+    let mut gathered = Asker::new(view, actor)?
         .ask(question, None, TIME_LIMIT)
         .await;
+    // An older member lists all its downloads.
+    let downloads = &mut gathered.summary.downloads;
+    downloads.retain(|it| within.is_none() || it.subject.within == within);
+    let mut downloads = explained(gathered.summary.downloads);
+    if within.is_some() {
+        downloads.sort_by_cached_key(|it| (it.state, it.subject.title()));
+    }
     Ok(DownloadList {
         asked: gathered.asked,
         running: gathered.summary.running,
         private: gathered.summary.private,
         more: gathered.summary.has_more,
-        downloads: explained(gathered.summary.downloads),
+        downloads,
     })
 }
 
@@ -351,6 +362,7 @@ pub(crate) async fn explain(
                     search: name.clone(),
                     state: None,
                     limit: dfnode_view::downloads::MAX_ROWS,
+                    within: None,
                 };
                 matches = explained(asker.ask(question, only, time).await.summary.downloads);
             }

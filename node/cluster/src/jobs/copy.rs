@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use super::batch::Batch;
 use super::progress::Problem;
 use super::state::MAX_COPIES;
 use super::versions::{Held, can_change, follows};
@@ -230,12 +231,15 @@ async fn secure(jobs: &Jobs, job: &Job, is_new: bool) -> Result<(), Problem> {
 
 /// Tries each file. Returns `None` if the job is gone.
 async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
-    let (mut changes, mut running) = (jobs.subscribe(), FuturesUnordered::new());
+    let mut changes = jobs.subscribe();
     // `open` has the files that are running or have failed.
     let (mut open, mut failures) = (BTreeSet::new(), Vec::new());
     let (mut job, mut next) = (changes.borrow_and_update().get(&id).cloned()?, 0);
+    let batch = Batch::new(jobs, &job, true);
+    let mut running = FuturesUnordered::new();
     // One job leaves room for others.
     let at_once = files_at_once(false).min(MAX_COPIES / 2);
+    let mut counted = BTreeSet::new();
     loop {
         while running.len() < at_once
             && failures.len() < MAX_FAILURES
@@ -243,27 +247,37 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
         {
             let key = (file.task, file.version);
             if open.insert(key) {
-                let copying = copy(jobs, Arc::clone(&job), next);
-                running.push(Box::pin(copying.map_ok(move |()| key)));
+                let copying = copy(jobs, Arc::clone(&job), next, &batch);
+                let length = file.length;
+                running.push(Box::pin(copying.map_ok(move |()| (key, length))));
             }
             next += 1;
         }
         if running.is_empty() && (job.is_listed || !failures.is_empty()) {
+            batch.end();
             return Some((job, failures.pop()));
         }
         tokio::select! {
             Some(outcome) = running.next() => match outcome {
                 // End the pass at once, so that another host can take this one's place.
-                Err(problem @ Problem::NoRoom(_)) => return Some((job, Some(problem))),
+                Err(problem @ Problem::NoRoom(_)) => {
+                    batch.end();
+                    return Some((job, Some(problem)));
+                }
                 Err(problem) => failures.push(problem),
-                Ok(key) => {
+                Ok((key, length)) => {
                     open.remove(&key);
+                    // A pass goes over a list again if that changes.
+                    if counted.insert(key.0.prefix()) {
+                        batch.add_file(length);
+                    }
                 }
             },
             _ = changes.changed() => {
                 // Lists may arrive in any order.
                 let current = changes.borrow_and_update().get(&id).cloned()?;
                 next = next.min(current.files.common_start(&job.files));
+                batch.set_totals(&current);
                 job = current;
             }
         }
@@ -279,10 +293,10 @@ fn held(jobs: &Jobs, job: &Job, file: &File) -> Option<Held> {
     {
         return Some(Held::All);
     }
-    Some(local.versions.held(&store, file))
+    Some(local.versions.held(&store, job, file))
 }
 
-async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
+async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize, batch: &Batch<'_>) -> Result<(), Problem> {
     let file = &job.files[index];
     // No other host has to keep such a file, so the views tell of its loss after one search. Later passes try again.
     let is_only_copy = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
@@ -290,6 +304,7 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
     while held(jobs, &job, file).is_some_and(|held| held != Held::All) {
         jobs.local.lock().entry(job.id).or_default().is_secured = false;
         attempt += 1;
+        batch.join();
         let mut outcome = replicate(jobs, &job, file, None).await;
         let is_elsewhere = match &outcome {
             Ok(()) => held(jobs, &job, file) != Some(Held::All),
@@ -324,7 +339,8 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize) -> Result<(), Problem> {
     if !job.spec.is_pin
         && let Some(store) = jobs.cx.node.hooks().store()
     {
-        store.make_regular(file.task);
+        let found = store.locate(file.task, Some(file.version));
+        store.make_regular(found.and_then(|it| it.pack()).unwrap_or(file.task));
     }
     // Yield, so that a long pass does not starve the other tasks of the process.
     tokio::task::consume_budget().await;
@@ -395,6 +411,7 @@ async fn replicate(
         wants_newest: held(jobs, job, file) == Some(Held::Other),
         offered: None,
         base: file.base.as_ref().map(|base| base.task()),
+        job: Some(job.id),
     };
     let began = Instant::now();
     let _permit = jobs.copies.acquire().await;

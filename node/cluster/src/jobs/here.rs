@@ -79,7 +79,7 @@ async fn learn_or_decline(jobs: Arc<Jobs>, member: PeerId, ids: Vec<u32>) {
 
 fn reply(jobs: &Jobs, job: &Job) -> Here {
     // A pin is ready only once it is secured. Securing compares the versions, so the count need not.
-    let mut here = count(jobs, job, !job.spec.is_pin);
+    let mut here = count(jobs, job, !job.spec.is_pin, false);
     if !job.spec.is_pin && job.is_active() && jobs.record.removals.are_running() {
         here.is_ready = false;
     }
@@ -90,13 +90,13 @@ fn reply(jobs: &Jobs, job: &Job) -> Here {
     here
 }
 
-/// What the cache has of a job, whether or not this host keeps it.
-pub(super) fn here(jobs: &Jobs, job: &Job) -> Here {
-    count(jobs, job, true)
+/// Whether the cache has all files of a job, alone or in packs, whether or not this host keeps it.
+pub(super) fn has_files(jobs: &Jobs, job: &Job) -> bool {
+    count(jobs, job, true, true).is_ready
 }
 
-/// Without `needs_versions`, any whole file of a long list counts.
-fn count(jobs: &Jobs, job: &Job, needs_versions: bool) -> Here {
+/// Without `needs_versions`, any whole file of a long list counts. With `takes_packs`, a pack will do for a pin too.
+fn count(jobs: &Jobs, job: &Job, needs_versions: bool, takes_packs: bool) -> Here {
     let Some(store) = jobs.cx.node.hooks().store() else {
         return Here::default();
     };
@@ -116,10 +116,12 @@ fn count(jobs: &Jobs, job: &Job, needs_versions: bool) -> Here {
     // A caller may have replaced a file with a newer version since this host finished a preheat.
     let has_finished = is_secured && !job.spec.is_pin;
     for file in &job.files {
-        let held = if (is_estimate || has_finished) && store.has_all(file.task) {
+        let held = if (is_estimate || has_finished) && store.has_all(file.task)
+            || takes_packs && versions.is_anywhere(&store, file)
+        {
             Held::All
         } else {
-            versions.held(&store, file)
+            versions.held(&store, job, file)
         };
         here.is_ready &= held == Held::All;
         here.lacks_files |= file.length > 0 && matches!(held, Held::Bytes(_));

@@ -14,6 +14,7 @@
 //! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
 //!   up, with a `forecast`. `findings` has what the list of problems says of jobs, such as their `stalls`.
 
+mod batch;
 mod blocked;
 mod catalogue;
 mod copy;
@@ -28,6 +29,7 @@ pub(crate) mod keeping;
 pub(crate) mod listing;
 mod manage;
 mod names;
+mod packs;
 mod placement;
 mod presence;
 mod progress;

@@ -87,7 +87,7 @@ async fn answer(
     if let Ok(address @ Address { key: Some(_), .. }) = name.parse::<Address>()
         && let Some(job) = jobs.all().values().find(|it| shares::is_at(it, &address))
     {
-        return Ok(plain(here::here(jobs, job).is_ready));
+        return Ok(plain(here::has_files(jobs, job)));
     }
     let is_id = name.parse::<u32>().is_ok();
     let mut target: Target = name.parse().map_err(Error::Invalid)?;
@@ -136,7 +136,7 @@ async fn answer(
         return Box::pin(inquiry.decide(&target, found)).await;
     }
     Ok(plain(match found.first() {
-        Some(job) => inquiry.may_see(job).await && here::here(jobs, job).is_ready,
+        Some(job) => inquiry.may_see(job).await && here::has_files(jobs, job),
         None => false,
     }))
 }
@@ -236,7 +236,7 @@ impl Inquiry<'_> {
     /// Whether this host has the job's files, or a later version of `target`.
     async fn has_at_least(&self, job: &Job, target: &Target, latest: Option<&str>) -> bool {
         let jobs = self.access.jobs;
-        if here::here(jobs, job).is_ready || Box::pin(has_file_of(jobs, job, target)).await {
+        if here::has_files(jobs, job) || Box::pin(has_file_of(jobs, job, target)).await {
             return true;
         }
         let has_versions = matches!(target, Target::Image(_) | Target::Model(_));

@@ -311,7 +311,14 @@ pub(crate) async fn start_job(
             repeated.push(old.id);
         }
     }
-    let opening = JobSource::open(&jobs, actor.caller(), files, resolved, subjects);
+    let opening = JobSource::open(
+        &jobs,
+        actor.caller(),
+        spec.is_pin,
+        files,
+        resolved,
+        subjects,
+    );
     let reads = Box::pin(opening).await?;
     // There is no await between writing the job and spawning its reads, so a client that leaves cannot cause a job
     // without reads.

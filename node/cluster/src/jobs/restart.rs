@@ -231,7 +231,7 @@ async fn open(jobs: &Arc<Jobs>, job: &Job, saved: &Saved) -> Result<JobSource, E
         return Err(Error::Failed(what.to_owned()));
     }
     let (files, resolved, subjects) = (found.files, found.resolved, found.subjects);
-    let opening = JobSource::open(jobs, saved.caller, files, resolved, subjects);
+    let opening = JobSource::open(jobs, saved.caller, spec.is_pin, files, resolved, subjects);
     Box::pin(opening).await
 }
 

@@ -7,24 +7,27 @@ use std::time::Duration;
 
 use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
-use dfnode_base::ambient::unix_millis;
+use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::Resolved;
 use dfnode_content::catalogue::notes::job::{Subject, of_listings, of_read};
-use dfnode_node::get::{Caller, GetError};
+use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
 use dfnode_source::is_web;
+use dfnode_source::pack::PackedFile;
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::batch::Batch;
 use super::keeping::source_error;
 use super::listing::{Listing, write_notes};
+use super::packs::{Pack, Packs, return_to_packs};
 use super::reading::Reading;
 use super::retries::Retries;
 use super::{Jobs, ending, survey};
@@ -62,12 +65,25 @@ pub(super) struct JobSource {
     hold: Mutex<UnsavedHold>,
 }
 
+/// What the reads of one job use together.
+struct Reads<'a> {
+    jobs: &'a Jobs,
+    id: u32,
+    in_flight: InFlight,
+    packs: Packs<'a>,
+    batch: Batch<'a>,
+    /// The number that puts a download into the batch.
+    batch_number: Option<u64>,
+}
+
 /// What the reads have found.
 #[derive(Default)]
 struct Known {
     unlisted: Vec<File>,
     listing: Listing,
     notes: Vec<JobNote>,
+    /// The files of a preheat that a pack may have too.
+    packed: Vec<TaskId>,
 }
 
 impl JobSource {
@@ -75,6 +91,7 @@ impl JobSource {
     pub(super) async fn open(
         jobs: &Jobs,
         caller: Caller,
+        is_pin: bool,
         files: Vec<Wanted>,
         resolved: Vec<Resolved>,
         subjects: Vec<Subject>,
@@ -82,9 +99,14 @@ impl JobSource {
         let first = files
             .first()
             .ok_or_else(|| Error::Invalid("there is no file".to_owned()))?;
-        let mut begun = begin(jobs, caller, first, false, &|_| {}).await;
+        let begin_first = async || {
+            let request = first.request().await?.for_preheat(!is_pin);
+            let request = request.in_batch(first.folder().map(|_| seed()));
+            begin(jobs, caller, request, first.is_named(), &|_| {}).await
+        };
+        let mut begun = begin_first().await;
         if waits_out(first, begun.as_ref().err()).await {
-            begun = begin(jobs, caller, first, false, &|_| {}).await;
+            begun = begin_first().await;
         }
         let lengths = files.iter().filter_map(|file| file.entry.length);
         let bytes = lengths.fold(0, u64::saturating_add);
@@ -105,7 +127,7 @@ impl JobSource {
             subjects,
             caller,
             known: Mutex::default(),
-            is_pin: false,
+            is_pin,
             hold: Mutex::default(),
         })
     }
@@ -131,7 +153,6 @@ impl JobSource {
         let files = std::mem::take(&mut self.files);
         let subjects = std::mem::take(&mut self.subjects);
         if let Some(job) = jobs.get(id) {
-            self.is_pin = job.spec.is_pin;
             self.hold = Mutex::new(UnsavedHold::new(job.spec.protection()));
         }
         let outcome = tokio::select! {
@@ -139,7 +160,7 @@ impl JobSource {
             error = self.keep_listing(&jobs, id) => Err(error),
             _ = async { changes.wait_for(|all| all.get(&id).is_none_or(|job| !job.is_active())).await.is_ok() } => {
                 jobs.reading.lock().remove(&id);
-                return;
+                return self.release(&jobs).await;
             }
         };
         let mut feed = self.feed();
@@ -154,8 +175,15 @@ impl JobSource {
             jobs.held_until_plan.lock().push(self.hold.into_inner());
             jobs.needs_plan.notify_one();
         } else {
-            supervise(jobs, id).await;
+            supervise(Arc::clone(&jobs), id).await;
+            self.release(&jobs).await;
         }
+    }
+
+    /// Lets go of the files, because no host waits for them any more.
+    async fn release(self, jobs: &Jobs) {
+        drop(self.hold);
+        return_to_packs(&jobs.cx.node, self.known.into_inner().packed).await;
     }
 
     /// Ends the list of the files, and writes the notes. The files are worth having without those.
@@ -181,14 +209,34 @@ impl JobSource {
         mut subjects: Vec<Subject>,
         mut first: Option<Begun>,
     ) -> Result<(), Error> {
-        let in_flight = InFlight::new(files.iter().any(|file| is_web(&file.entry.url)));
+        let job = jobs
+            .get(id)
+            .ok_or_else(|| Error::Failed("the job has ended".to_owned()))?;
+        let batch = Batch::new(jobs, &job, false);
+        let batch_number = batch.join().map(u64::from);
+        let (packs, mut pack_of) = Packs::of(&jobs.cx.node, self.caller, batch_number, &files);
+        let cx = Reads {
+            jobs,
+            id,
+            in_flight: InFlight::new(files.iter().any(|file| is_web(&file.entry.url))),
+            packs,
+            batch,
+            batch_number,
+        };
+        if let Some(early) = first.as_ref().and_then(|it| it.request.batch()) {
+            jobs.cx.node.hooks().journal().move_to_job(early, id);
+        }
         // Unlike a vector, this frees each file's memory while the cache takes more.
-        let files = LinkedList::from_iter(files).into_iter();
-        let reads =
-            files.map(|wanted| Box::pin(self.read(jobs, id, &in_flight, wanted, first.take())));
-        let reads = in_flight.run(reads).try_collect();
+        let files = LinkedList::from_iter(files).into_iter().enumerate();
+        let reads = files.map(|(at, wanted)| {
+            Box::pin(self.read(&cx, wanted, pack_of.remove(&at), first.take()))
+        });
+        let reads = cx.in_flight.run(reads).try_collect();
         let noting = of_listings(&jobs.notes, &mut subjects);
-        let ((), mut noted) = tokio::try_join!(reads, async { Ok(noting.await) })?;
+        let read_ahead = cx.packs.read_ahead().map(Ok);
+        let read = tokio::try_join!(reads, read_ahead, noting.map(Ok::<_, Error>));
+        cx.batch.end();
+        let ((), (), mut noted) = read?;
         noted.extend(of_read(&jobs.notes, &subjects).await);
         let is_exact = subjects.iter().any(Subject::has_exact_listing);
         self.has_exact_listing.store(is_exact, Ordering::Relaxed);
@@ -196,23 +244,28 @@ impl JobSource {
         Ok(())
     }
 
-    /// Reads one file of the job `id`, for as long as [`Retries`] allows.
+    /// Reads one file, for as long as [`Retries`] allows.
     async fn read(
         &self,
-        jobs: &Jobs,
-        id: u32,
-        in_flight: &InFlight,
+        cx: &Reads<'_>,
         wanted: Wanted,
+        pack: Option<Arc<Pack>>,
         mut begun: Option<Begun>,
     ) -> Result<(), Error> {
         let mut retries = Retries::new(self.is_pin, wanted.part().is_some());
-        let reading = Mutex::new(Reading::default());
+        let (jobs, id, reading) = (cx.jobs, cx.id, Mutex::new(Reading::default()));
+        if let Some(pack) = pack.as_ref().filter(|_| begun.is_none())
+            && let Some(request) = Box::pin(cx.packs.request_for(pack, &wanted)).await
+        {
+            let request = self.marked(cx, request);
+            begun = begin(jobs, self.caller, request, false, &|_| {}).await.ok();
+        }
+        drop(pack);
         let attempts = async {
             let mut is_retry = false;
             loop {
-                let once =
-                    Box::pin(self.read_once(jobs, &wanted, begun.take(), is_retry, &reading));
-                let (Err(error), if_crowded) = in_flight.attempt(once).await else {
+                let once = Box::pin(self.read_once(cx, &wanted, begun.take(), is_retry, &reading));
+                let (Err(error), if_crowded) = cx.in_flight.attempt(once).await else {
                     return Ok(());
                 };
                 let attempt = reading.lock().end_attempt();
@@ -236,22 +289,31 @@ impl JobSource {
         jobs.stalls.watch(id, bytes, Box::pin(attempts)).await
     }
 
+    const fn marked(&self, cx: &Reads<'_>, request: Fetch) -> Fetch {
+        request.for_preheat(!self.is_pin).in_batch(cx.batch_number)
+    }
+
     async fn read_once(
         &self,
-        jobs: &Jobs,
+        cx: &Reads<'_>,
         wanted: &Wanted,
         begun: Option<Begun>,
         is_retry: bool,
         reading: &Mutex<Reading>,
     ) -> Result<(), GetError> {
+        let jobs = cx.jobs;
         let record = |step: Step<'_>| match step {
             Step::Requested(wait) => reading.lock().wait = Some(wait),
             Step::Started(_) => {}
             Step::Progress(bytes, _) => reading.lock().advance(bytes),
         };
-        let begun = match begun {
-            Some(begun) => begun,
-            None => begin(jobs, self.caller, wanted, is_retry, &record).await?,
+        let begun = if let Some(begun) = begun {
+            begun
+        } else {
+            let request = self.marked(cx, wanted.request().await?);
+            // The source may have shown a later version before an earlier attempt failed.
+            let takes_cached = wanted.is_named() && !is_retry;
+            begin(jobs, self.caller, request, takes_cached, &record).await?
         };
         // The cluster may lack a part of such a version, so it is listed only when it is whole.
         let is_unconfirmed = begun.request.is_unconfirmed();
@@ -285,7 +347,12 @@ impl JobSource {
             .proofs(fetched.task, with_supplier)
             .await;
         self.known.lock().notes.extend(proofs);
-        list((fetched.file_task, fetched.version), fetched.length).ok_or_else(unshared)
+        list((fetched.file_task, fetched.version), fetched.length).ok_or_else(unshared)?;
+        if !self.is_pin && PackedFile::of(&wanted.entry).is_some() {
+            self.known.lock().packed.push(fetched.task);
+        }
+        cx.batch.add_file(fetched.length);
+        Ok(())
     }
 
     /// Has a version listed. Returns `None` if the cache does not have it.
@@ -338,19 +405,18 @@ impl JobSource {
     }
 }
 
-/// While its source is down, a file that the job names gets the cluster's version. A retry does not, because the source
-/// may have shown a later version before it failed.
+/// While its source is down, a file that `takes_cached` gets the cluster's version.
 async fn begin(
     jobs: &Jobs,
     caller: Caller,
-    wanted: &Wanted,
-    is_retry: bool,
+    request: Fetch,
+    takes_cached: bool,
     watch: Watcher<'_>,
 ) -> Result<Begun, GetError> {
-    let request = wanted.request().await?.in_background();
+    let request = request.in_background();
     let node = &jobs.cx.node;
     match Box::pin(fetch::begin(node, caller, request.clone(), watch)).await {
-        Err(error) if error == unconfirmed_for_job() && wanted.is_named() && !is_retry => {
+        Err(error) if error == unconfirmed_for_job() && takes_cached => {
             let cached = Box::pin(fetch::begin(node, caller, request.unconfirmed(), watch));
             cached.await.map_err(|_| error)
         }

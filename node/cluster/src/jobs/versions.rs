@@ -119,11 +119,20 @@ impl Versions {
         }
     }
 
-    pub(super) fn held(&self, store: &Store, file: &File) -> Held {
+    /// Whether the cache has the job's version of `file`, alone or in a pack.
+    pub(super) fn is_anywhere(&self, store: &Store, file: &File) -> bool {
+        store.locate(file.task, Some(self.of(file))).is_some()
+    }
+
+    pub(super) fn held(&self, store: &Store, job: &Job, file: &File) -> Held {
         // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
         if file.length == 0
             && (self.empty.contains(&file.task) || file.url.parse::<Address>().is_ok())
         {
+            return Held::All;
+        }
+        // A hold keeps only tasks, so a pack will do only for a preheat.
+        if !job.spec.is_pin && self.is_anywhere(store, file) {
             return Held::All;
         }
         match store.summary(self.place(store, file)) {

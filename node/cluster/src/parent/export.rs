@@ -47,6 +47,7 @@ pub(super) async fn open(jobs: &Jobs, file: File, wanted: &Wanted) -> Result<Sup
     let (node, task) = (jobs.cx.node.clone(), file.task);
     let store = node.hooks().store().ok_or(Reason::Unavailable)?;
     let replica = Replica {
+        job: None,
         name: file.name.clone(),
         version: file.version,
         url: wanted.url.clone(),

@@ -244,16 +244,18 @@ async fn describe(node: &Handle, rule: &str, covered: &Covered) -> Outcome {
 async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
     let removed = &mut outcome.removed;
     removed.in_use = 0;
+    let mut gone = BTreeSet::new();
     for task in std::mem::take(&mut covered.tasks) {
         let stored = node.hooks().store().and_then(|store| store.summary(task));
         let is_only_reserved = stored.is_some_and(|it| it.blocks == 0 && !it.complete);
-        let files = node.hooks().store().map_or(1, |it| it.file_count(task));
+        let files = node.hooks().store().map(|it| it.files_in(task));
         // The search has dissolved the packs with blocked bytes. Other packs may have a version that is not blocked.
         let freed = node.hooks().remove_alone(task).await;
         // A file may have gone with its successor or its share.
         if matches!(freed, Ok(_) | Err(RemoveError::NotFound)) {
             if !is_only_reserved {
-                removed.files += files;
+                let new = files.into_iter().flatten().filter(|it| gone.insert(*it));
+                removed.files += u32::try_from(new.count()).unwrap_or(u32::MAX);
                 removed.freed_bytes += freed.unwrap_or(0);
             }
         } else {

@@ -105,7 +105,8 @@ impl TargetRemoval {
         } else {
             self.needed(&catalogue, &tasks, &all).await
         };
-        let mut placeholders = 0;
+        // A file can be in several packs, and a task of its own too.
+        let (mut gone, mut placeholders) = (BTreeSet::new(), 0);
         for task in &visible {
             if let Some(name) = needed.get(&task.task) {
                 removed.needed += 1;
@@ -116,10 +117,7 @@ impl TargetRemoval {
                 removed.in_use += 1;
                 continue;
             }
-            let files = node
-                .hooks()
-                .store()
-                .map_or(1, |it| it.file_count(task.task));
+            let files = node.hooks().store().map(|it| it.files_in(task.task));
             match node.hooks().remove(who, task.task).await {
                 // The task had only reserved room. If it had a previous version, more than its length would have been
                 // freed.
@@ -127,7 +125,7 @@ impl TargetRemoval {
                     placeholders += 1;
                 }
                 Ok(bytes) => {
-                    removed.files += files;
+                    gone.extend(files.into_iter().flatten());
                     removed.freed_bytes += bytes;
                 }
                 Err(RemoveError::InUse) => removed.in_use += 1,
@@ -140,6 +138,7 @@ impl TargetRemoval {
         if let Some(full) = staying.into_values().find(|it| *it == Obstacle::FullDisk) {
             return Err(OpError::failed(RemoveError::from(full).to_string()));
         }
+        removed.files = gone.len().try_into().unwrap_or(u32::MAX);
         if removed.files == 0 {
             // Count the placeholders, so that the command does not report that nothing matched the name.
             removed.files = placeholders;

@@ -71,9 +71,12 @@ impl Recent {
     }
 }
 
+/// A list, and the node's count of removals when it was made.
+type Made<T> = (Arc<T>, u64);
+
 /// A list that is made when somebody asks.
 #[derive(Default)]
-pub(super) struct Kept<T>(Arc<tokio::sync::Mutex<Option<Arc<T>>>>);
+pub(super) struct Kept<T>(Arc<tokio::sync::Mutex<Option<Made<T>>>>);
 
 impl<T: Default + Send + Sync + 'static> Kept<T> {
     /// `make` returns the list and its length. It runs on if the asker gives up, so that the next one finds the list.
@@ -82,8 +85,9 @@ impl<T: Default + Send + Sync + 'static> Kept<T> {
         cx: &Context,
         make: impl Future<Output = (T, usize)> + Send + 'static,
     ) -> Arc<T> {
+        let removals = cx.node.hooks().removal_count();
         let mut kept = Arc::clone(&self.0).lock_owned().await;
-        if let Some(list) = &*kept {
+        if let Some((list, _)) = kept.as_ref().filter(|(_, known)| *known >= removals) {
             return Arc::clone(list);
         }
         let (reply, replied) = tokio::sync::oneshot::channel();
@@ -92,11 +96,11 @@ impl<T: Default + Send + Sync + 'static> Kept<T> {
             let began = Instant::now();
             let (list, length) = make.await;
             let list = Arc::new(list);
-            *kept = (length >= LARGE_LIST).then(|| Arc::clone(&list));
+            *kept = (length >= LARGE_LIST).then(|| (Arc::clone(&list), removals));
             drop((kept, reply.send(list)));
             if length >= LARGE_LIST {
                 sleep(LARGE_LIST_AGE.max(began.elapsed() * AGE_PER_COST)).await;
-                *slot.lock().await = None;
+                slot.lock().await.take_if(|(_, known)| *known == removals);
             }
         });
         replied.await.unwrap_or_default()

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::get::Status;
+use dfnode_node::ops::{CountFiles, Principal};
 use dfnode_view::content::{Page, Query, Unnamed};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};
 use dfnode_view::traffic::Ledger;
 use dfnode_view::{Names, Question, Summary};
 
-use super::runs::{Runs, Sight};
+use super::runs::{Runs, Scope, Sight};
 use super::{View, inventory, members, packed, problems, sites};
 
 pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight) -> Summary {
@@ -21,23 +22,29 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
     };
     match question {
         Question::Overview { span, first_step } => {
-            let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
+            let (status, runs) = (
+                view.cx.node.status().await,
+                Runs::of(view, sight, Scope::Top).await,
+            );
             summary.findings = problems::findings(view, runs.findings()).await;
             summary.distances = sites::own_report(view);
             runs.list(&mut summary, |_| true);
+            summary.cache = cache(view, &status).await;
             let (ledger, now) = (view.history.update(&status), unix_millis());
             (summary.savings, summary.rates) = (ledger.savings(now), ledger.rates(now));
             summary.traffic = ledger.traffic(*span, *first_step);
             drop(ledger);
-            summary.cache = cache(&status);
             summary.down = members::lately_down(&view.members.roster());
         }
         Question::Loads => {
-            let (status, runs) = (view.cx.node.status().await, Runs::of(view, sight).await);
+            let (status, runs) = (
+                view.cx.node.status().await,
+                Runs::of(view, sight, Scope::Top).await,
+            );
             let problems = problems::findings(view, runs.findings()).await.len() as u64;
             let load = Load {
                 uptime_seconds: status.uptime.as_secs(),
-                cache: cache(&status),
+                cache: cache(view, &status).await,
                 downloads: runs.running(),
                 uploads: status.uploads.into(),
                 rates: view.history.update(&status).rates(unix_millis()),
@@ -47,9 +54,19 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
             summary.down = members::lately_down(&view.members.roster());
         }
         Question::Content(query) => summary.content = content(view, query.clone(), sight).await,
-        Question::Downloads { search, state, .. } => {
+        Question::Downloads {
+            search,
+            state,
+            within,
+            ..
+        } => {
             let has_state = |its: State| state.is_none_or(|state| state == its);
-            let runs = Runs::of(view, sight).await.preferring_name(search);
+            let scope = match within {
+                Some(id) => Scope::Within(id),
+                None if search.is_empty() => Scope::Top,
+                None => Scope::Named(search),
+            };
+            let runs = Runs::of(view, sight, scope).await.preferring_name(search);
             let named = runs.also_named(search);
             runs.list(&mut summary, |it| {
                 // If a download has no name here, the asker has already compared its name with the search.
@@ -60,7 +77,7 @@ pub(super) async fn summary(view: &Arc<View>, question: &Question, sight: Sight)
             });
         }
         Question::Download { id, alias } => {
-            Runs::of(view, sight)
+            Runs::of(view, sight, Scope::One(id))
                 .await
                 .preferring_alias(alias.as_ref())
                 .explain(view, id, &mut summary);
@@ -82,11 +99,19 @@ pub(super) fn late(view: &View, question: &Question) -> Summary {
     summary
 }
 
-fn cache(status: &Status) -> Cache {
+async fn cache(view: &View, status: &Status) -> Cache {
+    let (node, tasks) = (view.cx.node.clone(), u64::from(status.tasks));
+    let count = async move {
+        let files = node.call(Principal::Program, CountFiles).await;
+        let files = files.unwrap_or(tasks);
+        // Without packs, the count has cost nothing.
+        let work = if files == tasks { 0 } else { files };
+        (files, usize::try_from(work).unwrap_or(usize::MAX))
+    };
     Cache {
         bytes: status.cache_bytes,
         limit: status.cache_limit,
-        files: status.tasks.into(),
+        files: *view.file_count.get(&view.cx, count).await,
     }
 }
 

@@ -145,20 +145,16 @@ impl Index {
         let (mut groups, mut members, shares) =
             (groups(jobs, false).await, BTreeSet::new(), shares(jobs));
         for (at, group) in groups.iter_mut().enumerate() {
-            for member in std::mem::take(&mut group.members) {
+            for member in &mut group.members {
                 // A layer that has failed or not begun is not cached.
-                let digest = member
-                    .name
-                    .rsplit('@')
-                    .next()
-                    .and_then(|it| it.parse().ok());
-                let tasks = digest
-                    .as_ref()
-                    .map(TaskId::of_digest)
-                    .into_iter()
-                    .chain(member.tasks);
-                members.extend(tasks.map(|task| (task, at)));
+                let digest = member.name.rsplit('@').next();
+                let digest = digest.and_then(|it| it.parse().ok());
+                member.tasks.extend(digest.as_ref().map(TaskId::of_digest));
+                members.extend(member.tasks.iter().map(|task| (*task, at)));
             }
+            let is_image = kind_of(&group.target) == Kind::Image;
+            group.members.retain(|it| is_image && !it.is_whole);
+            group.members.shrink_to_fit();
         }
         let length = members.len() + shares.len();
         (
@@ -171,7 +167,7 @@ impl Index {
         )
     }
 
-    /// The groups of a task in the repository of `address`, without their members.
+    /// The groups of a task in the repository of `address`. Their only members are the layers that the cache lacks.
     pub(super) fn groups_of(&self, task: TaskId, address: &Address) -> Vec<&Group> {
         let (places, family) = (
             self.members.range((task, 0)..=(task, usize::MAX)),

@@ -76,12 +76,23 @@ pub(super) fn names_in(store: &Store, pack: TaskId, entry: &File) -> Vec<(String
         .collect()
 }
 
+/// The task, the name and the length of each file in a pack, even if that has not arrived yet.
+pub(super) fn rows_of(store: &Store, pack: TaskId) -> Vec<(TaskId, String, u64)> {
+    let Some(table) = store.pack_table(pack) else {
+        return Vec::new();
+    };
+    let bucket = bucket_of(&table.folder);
+    let rows = table.rows.iter();
+    rows.map(|row| (row.task, format!("{bucket}{}", row.path), row.length))
+        .collect()
+}
+
 fn bucket_of(url: &str) -> String {
     url.splitn(4, '/').take(3).collect::<Vec<_>>().join("/")
 }
 
 fn stands_for(store: &Store, pack: TaskId, file: TaskId) -> bool {
-    store.find_in_pack(file).is_some_and(|it| it.pack == pack) && !store.has_all(file)
+    store.locate(file, None).and_then(|it| it.pack()) == Some(pack)
 }
 
 fn files_of(store: &Store, pack: &TaskView) -> Vec<TaskView> {

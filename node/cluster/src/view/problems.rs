@@ -21,7 +21,7 @@ use dfnode_view::tree::TIME_LIMIT;
 use dfnode_view::{Names, Summary, Text, size};
 use tokio::time::timeout;
 
-use super::runs::{Runs, Sight};
+use super::runs::{Runs, Scope, Sight};
 use super::{View, members, sites};
 use crate::context::Config;
 use crate::jobs::findings::NOT_HERE;
@@ -229,7 +229,9 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
         let mut of_downloads = Vec::new();
         if Runs::may_have_findings(view) {
             let known = Vec::new();
-            of_downloads = Runs::of(view, Sight { who, known }).await.findings();
+            of_downloads = Runs::of(view, Sight { who, known }, Scope::Top)
+                .await
+                .findings();
         }
         findings(view, of_downloads).await
     };

@@ -35,6 +35,7 @@ pub(crate) struct View {
     pub(super) silent: Mutex<Option<(Instant, Names)>>,
     index: Kept<Index>,
     pub(super) files: Kept<Inventory>,
+    pub(super) file_count: Kept<u64>,
     /// Bounds the threads that make pages of content.
     pub(super) pages: Arc<Semaphore>,
 }
@@ -56,6 +57,7 @@ impl View {
             silent: Mutex::default(),
             index: Kept::default(),
             files: Kept::default(),
+            file_count: Kept::default(),
             pages: Arc::new(Semaphore::new(2)),
         });
         let own = Arc::clone(&view);

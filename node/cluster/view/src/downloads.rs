@@ -99,6 +99,15 @@ pub struct Progress {
     pub done_bytes: u64,
     /// What they want, or zero while that is unknown.
     pub wanted_bytes: u64,
+    /// The files of a folder, model or image that the callers have.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub done_files: u64,
+    /// Those that they want.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub wanted_files: u64,
+    /// Whether they may come to want more files and bytes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_growing: bool,
     /// Where the bytes came from.
     pub bytes: Origins,
     /// Bytes a second: lately while it runs, and else on average.
@@ -111,11 +120,22 @@ pub struct Progress {
     pub waited_seconds: BTreeMap<Wait, u64>,
 }
 
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 impl Progress {
     /// Adds `other`.
     pub fn merge(&mut self, other: &Self) {
         add(&mut self.done_bytes, other.done_bytes);
         add(&mut self.wanted_bytes, other.wanted_bytes);
+        add(&mut self.done_files, other.done_files);
+        add(&mut self.wanted_files, other.wanted_files);
+        self.is_growing |= other.is_growing;
         self.bytes.merge(other.bytes);
         match (self.ended_unix_ms, other.ended_unix_ms) {
             (Some(_), None) => self.rates = other.rates,
@@ -151,7 +171,8 @@ pub struct Run {
     pub name: Text,
     /// How it stands.
     pub state: State,
-    /// A digit for each slice of the file, from 0 for nothing to 9 for all of it. Empty if the cache has none of it.
+    /// A digit for each slice of the file, from 0 for nothing to 9 for all of it. Empty if the cache has none of it. For
+    /// several files, the slices fill from the left as they arrive.
     pub map: Text,
     /// How far it is.
     #[serde(flatten)]
@@ -196,11 +217,11 @@ pub struct RunCounts {
 /// What a download is of.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Subject {
-    /// The id of its task.
+    /// The id of its task, or one that stands for all its files.
     pub id: Text,
-    /// Its URL without login and query, or its image.
+    /// Its URL without login and query, or its folder, model or image.
     pub name: Text,
-    /// The layer or manifest of an image.
+    /// The layer or manifest of an image, or the number of a job's further names.
     pub part: Option<Text>,
     /// What it belongs to.
     pub kind: Kind,
@@ -208,8 +229,17 @@ pub struct Subject {
     pub server: Text,
     /// Whether it is read with credentials.
     pub is_private: bool,
-    /// The length of the file.
+    /// The length of the file, or of all files.
     pub length: Option<u64>,
+    /// Whether it is a folder, model, image or share, which stands for the downloads of its files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
+    /// The most files that one host wants of it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub files: u64,
+    /// The id of the folder, model, image or share with which this file was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub within: Option<Text>,
 }
 
 impl Subject {
@@ -233,10 +263,10 @@ impl Subject {
     }
 }
 
-/// The downloads of one file that hosts have made together.
+/// The downloads of one file, folder, model or image that hosts have made together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Download {
-    /// The file.
+    /// What it is of.
     #[serde(flatten)]
     pub subject: Subject,
     /// How it stands.
@@ -283,7 +313,8 @@ impl Download {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
-        self.subject.length = self.subject.length.or(other.subject.length);
+        self.subject.length = self.subject.length.max(other.subject.length);
+        self.subject.files = self.subject.files.max(other.subject.files);
         self.state = self.state.min(other.state);
         add(&mut self.hosts.running, other.hosts.running);
         add(&mut self.hosts.done, other.hosts.done);

@@ -23,11 +23,12 @@ const WEIGHTS: [&str; 10] = [
 /// A file of a model is an accessory if another is this many times as long.
 const ACCESSORY_FACTOR: u64 = 100;
 
-/// Sorts the downloads that match `name`, the most telling first: that very name, a running one, a model's weights, and of
-/// an image's layers or a model's files the one that was waited for longest.
+/// Sorts the downloads that match `name`, the most telling first: that very name, a running one, a whole folder, model
+/// or image, a model's weights, and of an image's layers or a model's files the one that was waited for longest.
 pub fn sort_for_why(matches: &mut [Download], name: &str) {
     let length = |it: &Download| it.subject.length.unwrap_or(it.progress.wanted_bytes);
-    let of_models = matches.iter().filter(|it| it.subject.kind == Kind::Model);
+    let files = matches.iter().filter(|it| !it.subject.has_files);
+    let of_models = files.filter(|it| it.subject.kind == Kind::Model);
     let least = of_models.map(length).max().unwrap_or(0) / ACCESSORY_FACTOR;
     matches.sort_by_key(|it| {
         let (subject, is_model) = (&it.subject, it.subject.kind == Kind::Model);
@@ -47,7 +48,8 @@ pub fn sort_for_why(matches: &mut [Download], name: &str) {
         (
             *subject.name != *name,
             it.state != State::Running,
-            (is_model || subject.part.is_some()).then_some(rank),
+            !subject.has_files,
+            (!subject.has_files && (is_model || subject.part.is_some())).then_some(rank),
         )
     });
 }
@@ -89,6 +91,9 @@ impl Download {
                 "its client disconnected before the end".to_owned()
             }
             None if is_running => "nothing has held it up so far".to_owned(),
+            None if self.subject.has_files && progress.bytes.total() == 0 => {
+                "no file had to be downloaded".to_owned()
+            }
             None if progress.bytes.total() == progress.bytes.from_cache => {
                 "the last request found it in the cache".to_owned()
             }
@@ -157,6 +162,9 @@ mod tests {
             server: "hub".into(),
             is_private: false,
             length,
+            has_files: false,
+            files: 0,
+            within: None,
         };
         let progress = Progress {
             waited_seconds: [(Wait::Source, waited)].into(),

@@ -58,6 +58,9 @@ pub enum Question {
         state: Option<State>,
         /// How many.
         limit: usize,
+        /// The id of the folder, model, image or share whose files are wanted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        within: Option<Text>,
     },
     /// One download with its map.
     Download {

@@ -26,6 +26,7 @@ pub fn merge(waves: &mut Vec<Download>, more: Vec<Download>) {
         for wave in file {
             wave.subject = Subject {
                 length: wave.subject.length,
+                files: wave.subject.files,
                 ..named.clone()
             };
         }
@@ -87,6 +88,10 @@ pub fn row_in(wave: &Download, run: Run) -> Option<Run> {
     if run.progress.began_unix_ms.is_none() || includes(wave, &run) {
         return Some(run);
     }
+    // Such a map shows the progress of that other download, and nothing about the cache.
+    if wave.subject.has_files {
+        return None;
+    }
     let all = CELLS as u64 * u64::from(FULL);
     let digits = run.map.bytes().map(|it| u64::from(it.saturating_sub(b'0')));
     let held = digits.sum::<u64>().min(all);
@@ -131,6 +136,9 @@ mod tests {
             server: "h".into(),
             is_private: false,
             length: Some(9),
+            has_files: false,
+            files: 0,
+            within: None,
         };
         let mut old = run(0, Some(5));
         let mut runs = [

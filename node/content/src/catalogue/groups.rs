@@ -474,15 +474,15 @@ fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
         .collect();
     let is_whole = !tasks.is_empty() || holder(store, entry, item).is_some();
     tasks.extend(item.tasks.iter().filter(|task| store.has_any(**task)));
-    let packed = item.tasks.first().filter(|_| tasks.is_empty());
-    let packed = packed.and_then(|task| store.find_in_pack(*task));
-    tasks.extend(packed.iter().map(|it| it.row().task));
+    let in_pack = |file: &TaskId| Some((*file, store.locate(*file, None)?.pack()?));
+    let (file, pack) = item.tasks.first().and_then(in_pack).unzip();
+    tasks.extend(file.filter(|it| !tasks.contains(it)));
     Member {
         name,
         length: item.length,
         tasks,
         is_whole,
         is_manifest: false,
-        pack: packed.map(|it| it.pack),
+        pack,
     }
 }

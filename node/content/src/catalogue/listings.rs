@@ -128,14 +128,8 @@ impl Catalogue {
             let store = local.store().ok_or(io::ErrorKind::Interrupted)?;
             let item = |listed: &Listed| {
                 let mut item = item_of(&head.name, &request, place.as_ref(), listed);
-                let mut tasks = item.tasks.iter().filter(|_| place.is_none());
-                let cached = tasks
-                    .find_map(|task| store.summary(*task))
-                    .map(|it| it.meta.version);
-                let in_pack = item.tasks.first().and_then(|it| store.find_in_pack(*it));
-                let mut cached = cached
-                    .into_iter()
-                    .chain(in_pack.map(|it| it.row().version()));
+                let tasks = item.tasks.iter().filter(|_| place.is_none());
+                let mut cached = tasks.flat_map(|task| store.cached_versions(*task));
                 item.outdated =
                     cached.find(|it| listed.version().is_some_and(|listed| listed != *it));
                 item
@@ -205,7 +199,7 @@ fn item_of(folder: &str, request: &Fetch, hub: Option<&Place>, listed: &Listed) 
 
 fn tasks_of(request: &Fetch) -> Vec<TaskId> {
     let own = request.content.as_ref().map(ContentName::own_task);
-    // Without a key for the bucket, the proxy caches an object under its web URL.
+    // The proxy of releases up to 0.5.0 has cached an object under its web URL, unless it had a key for the bucket.
     let on_web = (request.url.scheme() == "s3")
         .then(|| task_of(&moved(request, served_at(&request.url)), None));
     [task_of(request, None)]

@@ -172,7 +172,7 @@ async fn visible(node: &Handle, who: Principal, tasks: Vec<TaskId>) -> Vec<TaskV
     views.filter_map(|view| view.give_to(who)).collect()
 }
 
-/// A store's object may be here under its web URL, and a registry's blob under its digest.
+/// An older release may have cached a store's object under its web URL. A registry's blob is under its digest.
 async fn has_file(node: &Handle, who: Principal, url: &Url) -> bool {
     let hooks = node.hooks();
     for url in BTreeSet::from([url.clone(), served_at(&hooks.normalized(url).await)]) {
@@ -180,13 +180,8 @@ async fn has_file(node: &Handle, who: Principal, url: &Url) -> bool {
         let Some(task) = hooks.task_of(TaskName::Url { url, filter, tag }).await else {
             continue;
         };
-        let stored = hooks.store().and_then(|store| store.summary(task));
-        if stored.is_some_and(|it| it.is_whole()) && may_see(node, who, vec![task]).await {
-            return true;
-        }
-        let in_pack = hooks.store().and_then(|store| store.find_in_pack(task));
-        if let Some(found) = in_pack
-            && hooks.may_see(who, vec![found.pack]).await
+        if let Some(found) = hooks.store().and_then(|store| store.locate(task, None))
+            && may_see(node, who, vec![found.holder]).await
         {
             return true;
         }

@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_node::ops::Principal;
-use dfnode_node::store::Store;
+use dfnode_node::store::{Located, Store};
 use dfnode_source::hubs::is_hash;
 use dfnode_tracker::TaskId;
 
@@ -235,19 +235,11 @@ impl Search<'_> {
 
 /// The task or pack that has all of `item`, in a version that is not known to be outdated.
 pub(super) fn holder(store: &Store, entry: &Entry, item: &Item) -> Option<TaskId> {
-    let is_current = |task, outdated| {
-        let stored = store.summary(task);
-        stored.is_some_and(|it| {
-            let age = store.clock().age_of(it.about.validated_at_ms);
-            let listed = dfnode_base::ambient::unix_millis().saturating_sub(entry.unix_ms);
-            it.meta.version != outdated || age.as_millis() <= u128::from(listed)
-        })
+    let is_current = |found: &Located| {
+        let listed = dfnode_base::ambient::unix_millis().saturating_sub(entry.unix_ms);
+        Some(found.version) != item.outdated
+            || store.clock().age_of(found.validated_at_ms).as_millis() <= u128::from(listed)
     };
-    let mut tasks = item.tasks.iter().copied();
-    let alone = tasks
-        .find(|task| store.has_all(*task) && item.outdated.is_none_or(|it| is_current(*task, it)));
-    alone.or_else(|| {
-        let found = store.find_in_pack(*item.tasks.first()?)?;
-        (Some(found.row().version()) != item.outdated).then_some(found.pack)
-    })
+    let mut found = item.tasks.iter().filter_map(|it| store.locate(*it, None));
+    found.find(is_current).map(|it| it.holder)
 }

@@ -34,6 +34,7 @@ impl Callers {
     ) {
         let mut request = Fetch::new(replica.url.clone())
             .in_background()
+            .in_batch(replica.job.map(u64::from))
             .after_task(replica.base);
         request.source = SourcePolicy::Never;
         let named = |digest| ContentName::new(digest, &replica.url);

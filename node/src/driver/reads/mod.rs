@@ -176,7 +176,9 @@ impl Reads {
             .with_race(is_race)
             .with_first_response(first)
             .with_download(*task.as_bytes())
-            .with_parents(self.context.parents.as_ref(), || request.may_cross())
+            .with_parents(self.context.parents.as_ref(), || {
+                request.at_location().may_cross()
+            })
             .with_parent_count(Arc::clone(&from_parent))
             .with_read_ahead_limit(Arc::clone(&read_ahead_limit));
         if extent == Extent::Probe && !is_race {

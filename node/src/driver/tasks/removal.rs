@@ -6,7 +6,7 @@ use dfnode_source::pack::is_pack;
 use dfnode_store::StoredTask;
 use dfnode_store::outside::{HashedFile, OfferError};
 use dfnode_tracker::{TaskId, VersionId};
-use tracing::info;
+use tracing::{debug, info};
 
 use super::Tasks;
 use super::entry::{Completion, Entry};
@@ -42,9 +42,15 @@ impl Tasks {
         freed += self.drop_superseded(now, machines, task);
         if !self.has_callers(task) {
             // Even without an entry, the store may have a file that only a newer release can read.
+            let was_pack = self.context.store.is_pack(task);
             freed += self.context.store.remove(task);
             if self.contains(task) {
-                info!(url = %self.url(task), task = %task.short(), "removed a file from the cache");
+                // A pack's files may stay alone, and a single file may stay in its pack.
+                if was_pack || self.context.store.may_be_in_pack(task) {
+                    debug!(task = %task.short(), "removed a pack, or a file beside one");
+                } else {
+                    info!(url = %self.url(task), task = %task.short(), "removed a file from the cache");
+                }
                 self.forget(now, machines, task);
             }
         }

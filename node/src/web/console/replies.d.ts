@@ -24,7 +24,7 @@ declare namespace Api {
   type BlockView = { also?: Array<string>; by: string; reason: string; rule: string; unix_ms: number };
   type Cache = { bytes: number; files: number; limit: number };
   type ContentList = { asked: Asked; content: Array<Item>; next: string | null; private: Hidden };
-  type Download = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; ended_unix_ms: number | null; error: string | null; explanation: string; hosts: RunCounts; id: string; is_private: boolean; kind: Kind; length: number | null; limit: Wait | null; name: string; part: string | null; rates: Origins; server: string; state: State; waited_seconds: Record<string, number>; waiting_for: Record<string, number>; wanted_bytes: number };
+  type Download = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; done_files?: number; ended_unix_ms: number | null; error: string | null; explanation: string; files?: number; has_files?: boolean; hosts: RunCounts; id: string; is_growing?: boolean; is_private: boolean; kind: Kind; length: number | null; limit: Wait | null; name: string; part: string | null; rates: Origins; server: string; state: State; waited_seconds: Record<string, number>; waiting_for: Record<string, number>; wanted_bytes: number; wanted_files?: number; within?: string | null };
   type DownloadList = { asked: Asked; downloads: Array<Download>; more: boolean; private: number; running: number };
   type Explained = { asked: Asked; cells: number; copies: Array<number>; download: Download; host_count: number; hosts: Array<Run>; others: Array<Other> };
   type Forecast = { limit: string; seconds: number };
@@ -53,7 +53,7 @@ declare namespace Api {
   type ProblemKind = "host-down" | "cannot-join" | "disk-full" | "failed-pulls" | "pin-lost" | "wrong-clock" | "unsafe-key" | "unshared-pulls" | "parent-unused" | "cpu-starved" | "host-silent" | "upstream-down" | "pin-short" | "failed-downloads" | "stalled-downloads" | "no-room" | "setting-overridden" | "far-apart" | "slow-source" | "bypass" | "too-old" | "warning";
   type Rates = { from_cache: number; from_parent: number; from_peers: number; from_source: number; to_peers: number };
   type Resigned = { discarded?: Array<string>; entries: Array<string> };
-  type Run = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; ended_unix_ms: number | null; errors: Array<Trouble>; map: string; name: string; peers: number; rate_limit: number | null; rates: Origins; state: State; waited_seconds: Record<string, number>; waiting_for: Wait | null; wanted_bytes: number };
+  type Run = { began_unix_ms: number | null; bytes: Origins; done_bytes: number; done_files?: number; ended_unix_ms: number | null; errors: Array<Trouble>; is_growing?: boolean; map: string; name: string; peers: number; rate_limit: number | null; rates: Origins; state: State; waited_seconds: Record<string, number>; waiting_for: Wait | null; wanted_bytes: number; wanted_files?: number };
   type RunCounts = { done: number; failed: number; running: number };
   type Saving = { across_zones: number; delivered: number; from_parent: number; from_source: number; saved: number };
   type Savings = { since_unix_ms: number | null; today: Saving; total: Saving; week: Saving };

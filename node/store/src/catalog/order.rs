@@ -116,6 +116,11 @@ impl Catalog {
         }
     }
 
+    pub(crate) fn standing(&self, task: TaskId) -> Standing {
+        let slot = self.slots.get(&task);
+        slot.map(|it| it.standing).unwrap_or_default()
+    }
+
     pub(crate) fn set_standing(&mut self, task: TaskId, standing: Standing) {
         self.change(task, |catalog| {
             if let Some(slot) = catalog.slots.get_mut(&task) {

@@ -54,6 +54,7 @@ impl Entry {
             record,
             have: listed.unwrap_or(written),
             begun,
+            spare_uses: None,
             first_batch: state.first_batch,
             // They stay in memory until the index has them, because a block without a digest passes verification.
             batches: state.batches.clone(),
@@ -83,6 +84,7 @@ impl Entry {
             } else {
                 BlockSet::new()
             },
+            spare_uses: None,
             begun: BegunRecord {
                 generation,
                 blocks: Vec::new(),

@@ -21,7 +21,9 @@ use tracing::warn;
 
 use self::database::Database;
 use super::backlog::Backlog;
-use super::record::{BegunBlock, BegunRecord, TaskRecord, Unreadable, frame, unframe};
+use super::record::{
+    BegunBlock, BegunRecord, Record, SpareCopyRecord, TaskRecord, Unreadable, frame, unframe,
+};
 
 const INDEX_FILE: &str = "index.redb";
 /// A damaged index is kept under this name for diagnosis.
@@ -36,6 +38,8 @@ const HAVE: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("have")
 const BATCHES: TableDefinition<'_, (&[u8; 32], u64), &[u8]> = TableDefinition::new("batches");
 /// Created by the first commit rather than on open, so that an index without this table opens on a full disk.
 const BEGUN: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("begun");
+/// Created like [`BEGUN`].
+const SPARE_COPIES: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("spare-copies");
 
 /// The index on disk. One thread uses it at a time, which suffices because it is off the hot path of transfers.
 pub(super) struct Index {
@@ -81,6 +85,7 @@ pub(super) struct Loaded {
     pub(super) newer: Vec<TaskId>,
     /// Tasks with damaged or orphaned records.
     pub(super) remains: Vec<TaskId>,
+    pub(super) spare_copies: BTreeMap<TaskId, SpareCopyRecord>,
 }
 
 /// The changes of one commit. Removals are applied first.
@@ -96,6 +101,8 @@ pub(super) struct TaskChange {
     pub(super) record: TaskRecord,
     pub(super) have: BlockSet,
     pub(super) begun: BegunRecord,
+    /// How often this host has used the task, if that is a spare copy.
+    pub(super) spare_uses: Option<u8>,
     /// The number of the first of `batches`.
     pub(super) first_batch: u64,
     pub(super) batches: Vec<SignedBatch>,
@@ -288,11 +295,13 @@ fn commit(database: &Database, changes: &Changes) -> Result<(), IndexError> {
         let mut have = transaction.open_table(HAVE)?;
         let mut batches = transaction.open_table(BATCHES)?;
         let mut begun = transaction.open_table(BEGUN)?;
+        let mut spare_copies = transaction.open_table(SPARE_COPIES)?;
         for task in &changes.removed {
             let key = task.as_bytes();
             tasks.remove(key)?;
             have.remove(key)?;
             begun.remove(key)?;
+            spare_copies.remove(key)?;
             batches.retain_in((key, 0)..=(key, u64::MAX), |_, _| false)?;
         }
         for change in &changes.tasks {
@@ -311,6 +320,13 @@ fn commit(database: &Database, changes: &Changes) -> Result<(), IndexError> {
                 let record = frame(&change.begun).ok_or(IndexError::TooLarge)?;
                 begun.insert(key, record.as_slice())?;
             }
+            if let Some(uses) = change.spare_uses {
+                let generation = change.record.generation;
+                let record = frame(&SpareCopyRecord { generation, uses });
+                spare_copies.insert(key, record.ok_or(IndexError::TooLarge)?.as_slice())?;
+            } else {
+                spare_copies.remove(key)?;
+            }
             for (number, batch) in (change.first_batch..).zip(&change.batches) {
                 batches.insert(
                     (key, number),
@@ -327,8 +343,11 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
     let transaction = database.begin_read()?;
     let have = transaction.open_table(HAVE)?;
     let signed = transaction.open_table(BATCHES)?;
-    let mut begun = load_begun(&transaction)?;
-    let mut loaded = Loaded::default();
+    let mut begun = load_optional::<BegunRecord>(&transaction, BEGUN)?;
+    let mut loaded = Loaded {
+        spare_copies: load_optional(&transaction, SPARE_COPIES)?,
+        ..Loaded::default()
+    };
     for row in transaction.open_table(TASKS)?.iter()? {
         let (key, record) = row?;
         let task = TaskId::from_bytes(*key.value());
@@ -360,20 +379,23 @@ fn load(database: &Database) -> Result<Loaded, IndexError> {
     Ok(loaded)
 }
 
-/// Loads each task's partial blocks. Damaged records are skipped, which loses only those blocks.
-fn load_begun(transaction: &ReadTransaction) -> Result<BTreeMap<TaskId, BegunRecord>, IndexError> {
-    let table = match transaction.open_table(BEGUN) {
+/// Loads a table that an index may lack. Damaged records are skipped, because no task depends on them.
+fn load_optional<R: Record>(
+    transaction: &ReadTransaction,
+    table: TableDefinition<'_, &[u8; 32], &[u8]>,
+) -> Result<BTreeMap<TaskId, R>, IndexError> {
+    let table = match transaction.open_table(table) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(BTreeMap::new()),
         opened => opened?,
     };
-    let mut begun = BTreeMap::new();
+    let mut records = BTreeMap::new();
     for row in table.iter()? {
         let (key, record) = row?;
         if let Ok(record) = unframe(record.value()) {
-            begun.insert(TaskId::from_bytes(*key.value()), record);
+            records.insert(TaskId::from_bytes(*key.value()), record);
         }
     }
-    Ok(begun)
+    Ok(records)
 }
 
 impl Indexed {

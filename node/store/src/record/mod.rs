@@ -11,6 +11,7 @@
 
 mod begun;
 mod frame;
+mod spare_copy;
 #[cfg(test)]
 mod tests;
 mod v1;
@@ -21,6 +22,7 @@ pub(super) use self::begun::{BegunBlock, BegunRecord};
 #[cfg(any(fuzzing, test))]
 pub(super) use self::frame::framed;
 pub(super) use self::frame::{frame, unframe};
+pub(super) use self::spare_copy::SpareCopyRecord;
 use super::about::About;
 
 /// The type of a record. The discriminants are stored on disk.
@@ -34,6 +36,8 @@ pub(super) enum Kind {
     Batch = 3,
     /// A [`BegunRecord`].
     Begun = 4,
+    /// A [`SpareCopyRecord`].
+    SpareCopy = 5,
 }
 
 /// Something that the index stores in a record of its own.

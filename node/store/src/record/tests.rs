@@ -72,8 +72,8 @@ fn assert_golden<R: Record + PartialEq + std::fmt::Debug>(name: &str, value: &R)
     assert_eq!(unframe::<R>(&record).as_ref(), Ok(value), "{name}");
 }
 
-/// The golden records are those of commit 1520573, plus the one for partial blocks. Never change a line; add lines for
-/// a new kind or version.
+/// The golden records are those of commit 1520573, plus those for partial blocks and spare copies. Never change a line;
+/// add lines for a new kind or version.
 #[test]
 fn records_keep_the_bytes_of_the_first_release() {
     assert_golden("task", &task());
@@ -92,6 +92,8 @@ fn records_keep_the_bytes_of_the_first_release() {
         blocks: vec![BegunBlock::of(BlockIndex(300), b"the beginning")],
     };
     assert_golden("begun", &begun);
+    let (generation, uses) = (7, 2);
+    assert_golden("spare_copy", &SpareCopyRecord { generation, uses });
 }
 
 /// An example of a next record version: it extends the first version's fields and reads both formats.

@@ -41,6 +41,21 @@ async fn a_spare_copy_goes_first_until_its_fourth_use() {
 }
 
 #[tokio::test]
+async fn a_spare_copy_stays_one_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let Opened { store, .. } = open(folder.path());
+    let (original, copy) = (task(1), task(2));
+    for task in [original, copy] {
+        fill(&store, task, &meta(Some(SIXTEEN), "\"1\""), 1).await;
+    }
+    store.note_copied(copy);
+    store.close().await;
+    let Opened { store, .. } = open(folder.path());
+    let is_spare = |task| store.inner().catalog().standing(task).is_spare();
+    assert_eq!([original, copy].map(is_spare), [false, true]);
+}
+
+#[tokio::test]
 async fn eviction_takes_the_oldest_unpinned_task() {
     let folder = tempfile::tempdir().unwrap();
     let Opened {

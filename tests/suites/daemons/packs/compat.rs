@@ -1,6 +1,6 @@
 //! The packs of 0.5.0, in its data folder and in a mixed cluster.
 
-use dfnode_tests::releases::{Released, SIXTH};
+use dfnode_tests::releases::{FIFTH, Released, SIXTH};
 
 use super::folder::{FILES, Folder, URL, get_as, name, url_of};
 use crate::fixture::Cluster;
@@ -62,6 +62,30 @@ fn packs_travel_to_and_from_the_sixth_release() {
             folder.get(node, None, "out");
             assert!(node.packs() > 0);
         }
+        assert_eq!(folder.store.take_counts().files, FILES);
+    }
+}
+
+#[test]
+fn a_folder_that_a_release_has_pinned_costs_no_second_copy() {
+    for released in [FIFTH, SIXTH].into_iter().filter_map(Released::find) {
+        let cluster = mixed::start(&released, SETTINGS);
+        let ([new, old], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+        old.ok(&["pin", URL, "--hosts", old.name(), "--wait"]);
+        folder.store.take_counts();
+        folder.get(new, None, "out");
+        assert_eq!(folder.store.take_counts().files, 0);
+    }
+}
+
+#[test]
+fn a_release_follows_a_preheat_that_reads_packs() {
+    for released in [FIFTH, SIXTH].into_iter().filter_map(Released::find) {
+        let cluster = mixed::start(&released, SETTINGS);
+        let ([new, old], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+        new.ok(&["preheat", URL, "--wait"]);
+        assert!(old.has(URL) && new.has(URL));
+        folder.get(old, None, "out");
         assert_eq!(folder.store.take_counts().files, FILES);
     }
 }

@@ -1,15 +1,18 @@
 //! Folders of small files, which travel in packs, and listings that come in rounds.
 
 mod answers;
+mod clients;
 mod compat;
 mod digests;
 mod faults;
 mod folder;
 mod histories;
+mod jobs;
 mod liars;
 mod public;
 mod room;
 mod users;
+mod views;
 
 use std::fs;
 
@@ -62,21 +65,6 @@ fn the_source_sends_only_what_has_changed() {
 }
 
 #[test]
-fn after_a_preheat_the_source_sends_nothing() {
-    let cluster = Cluster::start(&["", ""]);
-    let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
-    a.ok(&["preheat", URL, "--hosts", a.name(), "--wait"]);
-    folder.store.take_counts();
-    for node in [b, a] {
-        folder.get(node, None, "out");
-    }
-    assert_eq!(folder.store.take_counts().files, 0);
-    // No host stores the files twice.
-    assert_eq!((a.packs(), a.tasks()), (0, FILES as u64));
-    assert_eq!(b.packs() as u64, b.tasks());
-}
-
-#[test]
 fn a_pack_answers_for_one_of_its_files() {
     let cluster = Cluster::start(&["", ""]);
     let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
@@ -92,6 +80,25 @@ fn a_pack_answers_for_one_of_its_files() {
     wait_until("a file from the neighbour's pack", || {
         let number = numbers.replace(numbers.get() + 1);
         assert_eq!(b.get(&url_of(number)), folder.content(number));
+        folder.store.take_counts().files == 0
+    });
+}
+
+#[test]
+fn a_holder_is_found_after_the_latest_ones_have_left() {
+    let cluster = Cluster::start(&["", "", "", ""]);
+    let ([a, b, c, d], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    for node in [a, b, c] {
+        folder.get(node, None, "out");
+    }
+    b.stop();
+    c.stop();
+    d.wait_for_hosts(2);
+    folder.store.take_counts();
+    let numbers = std::cell::Cell::new(0);
+    wait_until("a file from the first host's pack", || {
+        let number = numbers.replace(numbers.get() + 1);
+        assert_eq!(d.get(&url_of(number)), folder.content(number));
         folder.store.take_counts().files == 0
     });
 }

@@ -3,4 +3,5 @@
 mod demo;
 mod large;
 mod page;
+mod rollouts;
 mod top;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::large;
 
-const CONSOLE: &str = "http://127.0.0.1:65002/";
-const LAPTOP: (u32, u32) = (1440, 900);
+pub(super) const CONSOLE: &str = "http://127.0.0.1:65002/";
+pub(super) const LAPTOP: (u32, u32) = (1440, 900);
 /// The narrowest screen that still gets tables.
 const TABLET: (u32, u32) = (1060, 800);
 const PHONE: (u32, u32) = (360, 780);
@@ -60,7 +60,7 @@ fn cut_off(browser: &Browser<'_>, (width, _): (u32, u32)) -> Value {
 }
 
 /// Checks the page on each screen.
-fn look(browser: &Browser<'_>, name: &str) {
+pub(super) fn look(browser: &Browser<'_>, name: &str) {
     let screens = [(PHONE, "dark"), (TABLET, "dark"), (LAPTOP, "light")];
     for (screen, scheme) in screens {
         browser.emulate(screen, scheme);
@@ -71,7 +71,7 @@ fn look(browser: &Browser<'_>, name: &str) {
     assert_eq!(images, 1, "text has become an element on {name}");
 }
 
-fn visit(browser: &Browser<'_>, tab: &str, text: &str) {
+pub(super) fn visit(browser: &Browser<'_>, tab: &str, text: &str) {
     browser.click("nav", tab);
     browser.wait_for_text("nav [aria-current]", tab);
     browser.wait_for_text("#page", text);
@@ -85,7 +85,7 @@ fn submit(browser: &Browser<'_>, fields: &[(&str, &str)], verb: &str) {
     browser.click("dialog", verb);
 }
 
-fn printed(node: &Node<'_>, args: &[&str]) -> String {
+pub(super) fn printed(node: &Node<'_>, args: &[&str]) -> String {
     let done = Job::new(node.command(args)).run();
     done.expect_success(args[0]).stdout.trim().to_owned()
 }

@@ -1,6 +1,8 @@
 //! People's own tools, unchanged, through a node.
 
 mod copies;
+mod epochs;
+mod folders;
 mod hubs;
 mod refusals;
 

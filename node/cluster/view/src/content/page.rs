@@ -39,12 +39,17 @@ pub struct Page {
 /// Files by the name of their row, and by whether they are private. Each row has one file of each name and variant.
 type Groups<'a> = BTreeMap<(&'a Text, bool), BTreeMap<(&'a Text, Option<[u8; 8]>), &'a File>>;
 
-/// Moves the public files of a gated model, such as its README, to its private ones if the asker gets a row of those.
-fn join_models<'a>(seen: &mut Groups<'a>, unseen: &mut Groups<'a>, known: &[Text]) {
-    let models = seen
+/// Whether some files of such a row may be public and others not, as the README and the weights of a gated model are.
+const fn may_be_mixed(kind: Kind) -> bool {
+    matches!(kind, Kind::Model | Kind::Folder)
+}
+
+/// Moves the public files of a model or folder to its private ones, if the asker gets a row of those.
+fn join_mixed<'a>(seen: &mut Groups<'a>, unseen: &mut Groups<'a>, known: &[Text]) {
+    let public = seen
         .iter()
-        .filter(|(key, files)| !key.1 && files.values().all(|it| it.kind == Kind::Model));
-    let names: Vec<_> = models.map(|(key, _)| key.0).collect();
+        .filter(|(key, files)| !key.1 && files.values().all(|it| may_be_mixed(it.kind)));
+    let names: Vec<_> = public.map(|(key, _)| key.0).collect();
     for name in names {
         let private = (name, true);
         let is_seen = seen.contains_key(&private);
@@ -86,7 +91,7 @@ impl Page {
             }
         }
         if query.within.is_none() {
-            join_models(&mut seen, &mut unseen, known);
+            join_mixed(&mut seen, &mut unseen, known);
         }
         let row_of = |name, files: &[&File]| {
             let kind = files.first().filter(|_| query.within.is_none());
@@ -123,7 +128,7 @@ impl Page {
     }
 
     fn hide(&mut self, host: &Text, whole: Row, files: &[&File], known: &[Text]) {
-        let mut reveal = |item: Item, mut version: Option<Version>| {
+        let mut reveal = |item: Item, is_listed, mut version: Option<Version>| {
             if let Some(version) = &mut version {
                 version.name = None;
             }
@@ -132,17 +137,18 @@ impl Page {
             name.map(|name| {
                 self.aliased.push(Aliased {
                     item: Item { name, ..item },
+                    is_listed,
                     version,
                 });
             })
             .is_some()
         };
         let is_folder = whole.item.kind == Kind::Folder;
-        if reveal(whole.item, whole.version) {
+        if reveal(whole.item, whole.is_listed, whole.version) {
             return;
         }
         for alike in
-            by_name(files).filter(|it| !(is_folder && reveal(Row::of_file(host, it), None)))
+            by_name(files).filter(|it| !(is_folder && reveal(Row::of_file(host, it), false, None)))
         {
             for file in alike.iter().filter(|it| it.is_complete) {
                 add(&mut self.hidden.files, file.count.into());
@@ -185,8 +191,8 @@ impl Page {
     /// The rows to show, the cursor of the next page, and what is hidden.
     pub fn finish(mut self) -> (Vec<Item>, Option<Text>, Hidden) {
         let mut named = Vec::new();
-        for Row { item, .. } in &self.rows {
-            if item.is_private && matches!(item.kind, Kind::Image | Kind::Model) {
+        for Row { item, files, .. } in &self.rows {
+            if item.is_private && files.is_none() {
                 let alias = item.alias();
                 let others = self.aliased.extract_if(.., |it| it.item.name == alias);
                 named.extend(others.map(|it| it.named(item.name.clone())));
@@ -211,9 +217,9 @@ impl Page {
                 });
             }
         }
-        // Some hosts may have only the public files of a model.
+        // Some hosts may have only the public files of a model or folder.
         items.dedup_by(|private, public| {
-            let is_same = private.kind == Kind::Model && private.name == public.name;
+            let is_same = may_be_mixed(private.kind) && private.name == public.name;
             if is_same {
                 public.merge(private.clone());
                 public.is_private = true;
@@ -323,6 +329,30 @@ mod tests {
             larger.merge(smaller);
             assert_eq!(larger.item.holders.count, holders);
         }
+    }
+
+    #[test]
+    fn a_folder_of_public_and_private_files_is_one_row() {
+        let files: Vec<_> = (0..9).map(|it| file("data", it, it > 0)).collect();
+        let rows = |host| {
+            let (items, _, hidden) = page(host, &files, &Query::default(), &[]).finish();
+            let rows = items.iter().map(|it| (it.files, it.is_private));
+            (rows.collect::<Vec<_>>(), hidden.files)
+        };
+        assert_eq!(rows("me"), (vec![(9, true)], 0));
+        assert_eq!(rows("other"), (vec![(1, false)], 8));
+    }
+
+    #[test]
+    fn a_smaller_private_folder_is_whole_too() {
+        let listed = |name| File {
+            is_group_whole: Some(true),
+            ..file("data", name, true)
+        };
+        let (files, query) = ((0..9).map(listed).collect::<Vec<_>>(), Query::default());
+        let mut own = page("me", &files, &query, &[]);
+        own.merge(page("other", &files[1..], &query, &own.aliases()));
+        assert_eq!(own.finish().0[0].holders.list(2), "me, other");
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub(super) struct Row {
 pub(super) struct Aliased {
     #[serde(flatten)]
     pub(super) item: Item,
+    #[serde(default)]
+    pub(super) is_listed: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) version: Option<Version>,
 }
@@ -37,7 +39,8 @@ impl Aliased {
     }
 
     pub(super) fn merge(&mut self, other: Self) {
-        self.item.merge(other.item);
+        self.is_listed &= other.is_listed;
+        self.item.merge_listed(other.item, self.is_listed);
         self.version = self.version.take().max(other.version);
     }
 
@@ -45,7 +48,7 @@ impl Aliased {
         Row {
             item: Item { name, ..self.item },
             files: None,
-            is_listed: false,
+            is_listed: self.is_listed,
             version: self.version,
         }
     }
@@ -82,7 +85,8 @@ impl Row {
             uncounted: None,
             unknown_version: None,
         };
-        let is_listed = kind != Kind::File && files.iter().all(|it| it.is_group_whole.is_some());
+        // The cache may still have files that the source has deleted, which no listing names.
+        let is_listed = kind != Kind::File && files.iter().any(|it| it.is_group_whole.is_some());
         let versions = files.iter().filter_map(|it| it.version.as_deref());
         let version = versions
             .max()

@@ -3,9 +3,9 @@
 import { linkTo, linkWith, parameter } from "../address.js";
 import { ago, read } from "../api.js";
 import { h } from "../dom.js";
-import { clock, count, rate, sentence, size } from "../format.js";
+import { clock, count, number, rate, sentence, size } from "../format.js";
 import { choices, meter, only, originBar, prose, total } from "../parts/bits.js";
-import { byName, downloadWithMap, nameOf, progressOf, stateOf, waitOf } from "../parts/download.js";
+import { byName, downloadWithMap, filesOf, nameOf, progressOf, stateOf, waitOf } from "../parts/download.js";
 import { PAGE_ROWS, table } from "../parts/table.js";
 
 /** @import { Table } from "../parts/table.js" */
@@ -33,13 +33,16 @@ const DOWNLOADS = {
   ],
 };
 
+/** @type {Table<Api.Download>} */
+const FILES = { ...DOWNLOADS, noun: "file", advice: "Each host remembers the latest files while it runs." };
+
 /** @type {Table<Api.Run>} */
 const HOSTS = {
   noun: "host",
   advice: "No host has any of it.",
   key: (host) => host.name,
   columns: [
-    ["Host", (host) => [h("b", null, host.name), host.errors.map(errorLine)], "wide"],
+    ["Host", (host) => [h("b", null, host.name), doneFiles(host), host.errors.map(errorLine)], "wide"],
     ...PROGRESS,
     ["Waits for", (host) => waitOf(host) ?? "–"],
   ],
@@ -72,13 +75,32 @@ async function loadOne(id) {
   const detail = await read(`cluster/downloads/${encodeURIComponent(id)}`);
   const { hosts, host_count } = detail;
   const note = (hosts.length < host_count ? `${hosts.length} of ` : "") + count(host_count, "host");
-  return [h("section.card", null, downloadWithMap(detail, hosts.length)), table(HOSTS, byName(hosts), { note })];
+  const files = detail.download.has_files && (await loadFiles(detail.download.id));
+  return [
+    h("section.card", null, downloadWithMap(detail, hosts.length)),
+    table(HOSTS, byName(hosts), { note }),
+    files,
+  ];
+}
+
+/** @param {string} within */
+async function loadFiles(within) {
+  const found = await read("cluster/downloads", { within, search: parameter("search"), limit: PAGE_ROWS });
+  const note = count(found.downloads.length, "file") + (found.more ? "; search to find others" : "");
+  return table(FILES, found.downloads, { note });
+}
+
+/** @param {Api.Run} host */
+function doneFiles({ done_files = 0, wanted_files, is_growing }) {
+  return !!wanted_files && h("small", null, `${number(done_files)} of ${number(wanted_files)}${is_growing ? "+" : ""} files`);
 }
 
 /** @param {Api.Download} download */
-function remark({ error, explanation, state }) {
+function remark(download) {
+  const { error, explanation, state } = download;
   if (error) return h("small.problem", null, prose(error));
-  return state === "running" && h("small", null, prose(sentence(explanation)));
+  const words = [filesOf(download), state === "running" && sentence(explanation)].filter(Boolean).join(" · ");
+  return words !== "" && h("small", null, prose(words));
 }
 
 /** @param {Api.Trouble} error */

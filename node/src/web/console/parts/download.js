@@ -1,7 +1,7 @@
 // One download over all hosts: its progress, what limits it, and the map of who has which blocks.
 
 import { h } from "../dom.js";
-import { count, percent, rate, sentence, size } from "../format.js";
+import { count, number, percent, rate, sentence, size } from "../format.js";
 import { legend, name, only, origins, prose, state, total } from "./bits.js";
 
 /** The digit of a cell that a host has all of. */
@@ -37,11 +37,19 @@ export function byName(hosts) {
 }
 
 /**
- * Such as "42 %", or the bytes so far while the length is unknown.
+ * Such as "42 %", or the bytes so far while the length is unknown or grows.
  * @param {Progress} progress
  */
-export function progressOf({ done_bytes, wanted_bytes }) {
-  return wanted_bytes > 0 ? percent(done_bytes, wanted_bytes) : size(done_bytes);
+export function progressOf({ done_bytes, wanted_bytes, is_growing }) {
+  return wanted_bytes > 0 && !is_growing ? percent(done_bytes, wanted_bytes) : size(done_bytes);
+}
+
+/**
+ * Such as "3,601 files", or "952+ files" while the total grows.
+ * @param {Api.Download} download
+ */
+export function filesOf({ files, is_growing }) {
+  return files ? (is_growing ? `${number(files)}+ files` : count(files, "file")) : "";
 }
 
 /**
@@ -51,6 +59,7 @@ export function progressOf({ done_bytes, wanted_bytes }) {
 export function downloadWithMap({ download, copies, host_count, hosts }, maxHosts) {
   const isRunning = download.state === "running";
   const facts = [
+    filesOf(download),
     download.length !== null && size(download.length),
     count(host_count, "host"),
     isRunning && rate(total(download.rates)),
@@ -68,7 +77,7 @@ export function downloadWithMap({ download, copies, host_count, hosts }, maxHost
       host.state === "failed" ? "failed" : progressOf(host),
     );
   });
-  const average = copies.map((number) => number / host_count);
+  const average = copies.map((held) => held / host_count);
   return h(
     "div.download",
     { "data-key": download.id },

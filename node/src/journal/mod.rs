@@ -1,23 +1,29 @@
 //! Keeps the running downloads and the last ones that ended, so that an operator can ask about them.
 
+mod batch;
+mod record;
+mod sum;
+
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_api::get::{
-    Caller, Download, Ending, Fetch, GetError, Outcome, SourcePolicy, WaitReason, Waits, Watch,
-};
-use dfnode_api::names::{Audience, Confidential};
-use dfnode_api::principal::Principal;
+use dfnode_api::get::{Caller, Download, Ending, Fetch, GetError, Outcome, WaitReason, Watch};
+use dfnode_api::names::Audience;
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
-use dfnode_source::{Redacted, is_web};
-use dfnode_tracker::TaskId;
+use dfnode_source::is_web;
+use dfnode_source::pack::Pack;
 use parking_lot::{Mutex, MutexGuard};
 
+use self::batch::Batches;
+pub use self::batch::{BatchRecord, JobBatch, Totals};
+pub use self::record::{Record, Request};
 use crate::names::shorten;
 
-/// The limit on ended downloads. Failures have their own, so that successes do not push them out.
+/// The limit on ended downloads. Failures have their own, and so have the files of batches, so that a large folder
+/// pushes nothing else out.
 const MAX_ENDED: usize = 256;
 const MAX_FAILED: usize = 64;
 /// A rate is measured over at least this time.
@@ -29,144 +35,6 @@ pub const STALLED_AFTER: Duration = Duration::from_mins(1);
 /// A download that has all its bytes gets the time to hash them at this rate.
 const SLOW_HASH_BYTES_PER_SEC: u64 = 50_000_000;
 
-/// What was asked for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
-pub struct Request {
-    /// The URL as the caller named it, without login and query.
-    pub url: Confidential<String>,
-    /// Who asked.
-    pub caller: Caller,
-    /// The caller's rate limit.
-    pub local_limit: Option<u64>,
-    is_range: bool,
-    /// Whether it reads a URL from the source alone. That may yield a sign-in page, which gives no right to the URL's task.
-    is_source_only: bool,
-    /// Whether it is a job's copy from peers. The job reports its failures and stalls.
-    is_copy: bool,
-    /// Whether it names its content by a digest, which a registry or hub has already given to this caller.
-    names_content: bool,
-    /// Whether a job asked.
-    pub is_background: bool,
-}
-
-impl Request {
-    fn of(caller: Caller, request: &Fetch, audience: Audience) -> Self {
-        Self {
-            url: Confidential::new(shorten(&Redacted(&request.url)), audience),
-            caller,
-            local_limit: request.local_limit,
-            is_range: request.range.is_some(),
-            is_source_only: request.source == SourcePolicy::Only && request.content.is_none(),
-            is_copy: false,
-            names_content: request.content.is_some(),
-            is_background: request.is_background(),
-        }
-    }
-}
-
-/// A download, or a series of ranges of one file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
-    /// What was asked for.
-    pub request: Request,
-    /// Its task, once the node has found that.
-    pub task: Option<TaskId>,
-    /// When it began, in milliseconds since 1970.
-    pub began_unix_ms: u64,
-    /// When and how it ended.
-    pub end: Option<(u64, Outcome)>,
-    /// The requested bytes, once they are known.
-    pub length: Option<u64>,
-    /// The bytes that the caller has from peers, from the source and from the cache.
-    pub bytes: [u64; 3],
-    /// The same in bytes per second: the recent rate of a running download, or the average of one that has ended.
-    pub rates: [u64; 3],
-    /// Of the bytes from the source, those that a parent cluster has supplied.
-    pub from_parent: u64,
-    /// The peers that it exchanges blocks with.
-    pub peers: u32,
-    /// What it waits for.
-    pub waiting_for: Option<WaitReason>,
-    /// For how long it has made no progress, once that is [`STALLED_AFTER`] or more.
-    pub stalled_for: Option<Duration>,
-    /// What it has waited for, and its errors.
-    waits: Waits,
-}
-
-impl Record {
-    /// Whether it is a part of its file.
-    pub const fn is_range(&self) -> bool {
-        self.request.is_range
-    }
-
-    /// How long it has waited for each reason.
-    pub fn waited(&self) -> &[(WaitReason, Duration)] {
-        &self.waits.times
-    }
-
-    /// Its last errors with their times. An error may quote the URL, so only those who see that get a free text.
-    pub fn errors_for(&self, who: Principal) -> Vec<(u64, String)> {
-        let errors = self.request.url.map(|_| &self.waits.errors);
-        if let Some(errors) = errors.give_to(who) {
-            return errors.clone();
-        }
-        let kind = match &self.end {
-            Some((_, Outcome::Failed(error))) => without_names(error),
-            Some(_) | None => "a read of the source failed".to_owned(),
-        };
-        let times = self.waits.errors.iter().map(|(unix_ms, _)| *unix_ms);
-        times.map(|unix_ms| (unix_ms, kind.clone())).collect()
-    }
-
-    /// Whether it has fetched the file of `copy` at the same time, and so counts the same bytes.
-    fn covers(&self, copy: &Self) -> bool {
-        let lasts_until = |it: &Self, unix_ms: u64| {
-            it.end
-                .as_ref()
-                .is_none_or(|(end, outcome)| *outcome == Outcome::Done && *end >= unix_ms)
-        };
-        self.task == copy.task
-            && !self.is_range()
-            && lasts_until(self, copy.began_unix_ms)
-            && lasts_until(copy, self.began_unix_ms)
-    }
-
-    /// Adds an earlier range of the same file.
-    fn absorb(&mut self, earlier: Self) {
-        self.began_unix_ms = self.began_unix_ms.min(earlier.began_unix_ms);
-        self.length = self
-            .length
-            .zip(earlier.length)
-            .map(|(a, b)| a.saturating_add(b));
-        self.bytes = std::array::from_fn(|at| self.bytes[at].saturating_add(earlier.bytes[at]));
-        self.from_parent = self.from_parent.saturating_add(earlier.from_parent);
-        for (reason, time) in earlier.waits.times {
-            self.waits.add(reason, time);
-        }
-    }
-}
-
-/// The cause of a failure, in words that quote neither a URL nor a digest.
-fn without_names(error: &GetError) -> String {
-    let words = match error {
-        GetError::SourceRefused { .. }
-        | GetError::NotFound
-        | GetError::NoSpace
-        | GetError::Timeout
-        | GetError::NoSource
-        | GetError::Changed
-        | GetError::Unproved
-        | GetError::Cancelled => return error.to_string(),
-        GetError::DigestMismatch { .. } => "the content does not match its digest",
-        GetError::SourceFailed { .. } => "the source cannot be reached, or has sent an error",
-        GetError::Cluster { .. } => "it is blocked",
-        GetError::Usage { .. } => "the request is invalid or not allowed",
-        GetError::Internal { .. } => "the node or its disk has failed",
-    };
-    words.to_owned()
-}
-
 /// The downloads of one node.
 #[derive(Debug, Default)]
 pub struct Journal(Mutex<State>);
@@ -177,7 +45,9 @@ struct State {
     running: BTreeMap<u64, Arc<Running>>,
     /// The oldest first.
     ended: VecDeque<Record>,
+    in_batches: VecDeque<Record>,
     failed: VecDeque<Record>,
+    batches: Batches,
     /// What the callers of ended downloads got.
     delivered: u64,
 }
@@ -187,10 +57,38 @@ struct Running {
     watch: Watch,
     began_unix_ms: u64,
     request: Mutex<Request>,
-    /// Two readings of its bytes, the older first.
-    readings: Mutex<[(Now, [u64; 3]); 2]>,
+    /// Its pack, once the node has checked that.
+    pack: Mutex<Weak<Pack>>,
+    readings: Mutex<Readings>,
     /// When its bytes were first seen to have this count.
     gained: Mutex<(Now, [u64; 3])>,
+}
+
+/// Two readings of a download's bytes, the older first.
+#[derive(Debug, Clone)]
+struct Readings([(Now, [u64; 3]); 2]);
+
+impl Readings {
+    fn new() -> Self {
+        Self([(Clock::now(), [0; 3]); 2])
+    }
+
+    /// Returns the reading since which the recent rate is measured.
+    fn take(&mut self, now: Now, bytes: [u64; 3]) -> (Now, [u64; 3]) {
+        if now - self.0[1].0 >= RATE_WINDOW {
+            self.0 = [self.0[1], (now, bytes)];
+        }
+        self.0[0]
+    }
+}
+
+/// All that the journal knows at one moment.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// The running downloads, and the last ones that ended.
+    pub records: Vec<Record>,
+    /// The batches, each with the sum of all its downloads.
+    pub batches: Vec<BatchRecord>,
 }
 
 /// Names a running download.
@@ -205,14 +103,14 @@ impl Journal {
             // The request may yet get credentials.
             Audience::Users(vec![caller.uid])
         };
-        self.insert(Request::of(caller, request, audience), download)
+        self.insert(Request::of(caller, request, audience), request, download)
     }
 
     /// Like [`Self::begin`], for a job's copy. Its name is private until it is [published](Self::publish).
     pub(crate) fn begin_copy(&self, request: &Fetch, download: &Download) -> Ticket {
-        let mut request = Request::of(Caller::REMOTE, request, Audience::OPERATORS);
-        request.is_copy = true;
-        self.insert(request, download)
+        let mut noted = Request::of(Caller::REMOTE, request, Audience::OPERATORS);
+        noted.is_copy = true;
+        self.insert(noted, request, download)
     }
 
     /// Shows the name of a running download to everybody.
@@ -222,15 +120,19 @@ impl Journal {
         }
     }
 
-    fn insert(&self, request: Request, download: &Download) -> Ticket {
+    fn insert(&self, mut noted: Request, request: &Fetch, download: &Download) -> Ticket {
+        let (watch, mut state) = (download.watch(), self.0.lock());
+        noted.batch = request
+            .batch()
+            .filter(|it| state.batches.admits(*it, &noted));
         let running = Running {
-            watch: download.watch(),
+            watch,
             began_unix_ms: unix_millis(),
-            request: Mutex::new(request),
-            readings: Mutex::new([(Clock::now(), [0; 3]); 2]),
+            request: Mutex::new(noted),
+            pack: Mutex::default(),
+            readings: Mutex::new(Readings::new()),
             gained: Mutex::new((Clock::now(), [0; 3])),
         };
-        let mut state = self.0.lock();
         state.last_number += 1;
         let number = state.last_number;
         state.running.insert(number, Arc::new(running));
@@ -239,16 +141,21 @@ impl Journal {
 
     /// Notes the request for a store, a hub or a file, once the node has given it its credentials.
     pub(crate) fn prepared(&self, ticket: Ticket, request: &Fetch) {
-        if let Some(running) = self.0.lock().running.get(&ticket.0) {
+        let state = &mut *self.0.lock();
+        if let Some(running) = state.running.get(&ticket.0) {
             let mut noted = running.request.lock();
             let audience = Audience::of_request(request, noted.caller.uid);
             noted.url.set_audience(audience);
             noted.names_content = request.content.is_some();
+            if noted.batch.is_none() {
+                noted.batch = state.batches.infer(request, &noted);
+            }
+            *running.pack.lock() = request.pack().map(Arc::downgrade).unwrap_or_default();
         }
     }
 
     pub(crate) fn end(&self, ticket: Ticket, ending: &Ending) {
-        let mut state = self.0.lock();
+        let state = &mut *self.0.lock();
         let Some(running) = state.running.remove(&ticket.0) else {
             return;
         };
@@ -259,9 +166,13 @@ impl Journal {
         // Neither must a volume, which asks for a folder's files again to see that none has changed.
         let is_same = |it: &Record| it.task == record.task && it.request.caller == Caller::POD;
         let is_check = record.request.is_background
-            || record.request.caller == Caller::POD && state.ended.iter().any(is_same);
+            || record.request.caller == Caller::POD
+                && state.ended.iter().chain(&state.in_batches).any(is_same);
         let has_copied = ending.outcome == Outcome::Done && record.bytes[0] > 0;
-        if is_check && is_cached || record.request.is_copy && !has_copied {
+        // The files of a pack that has failed come one by one, and have their own records.
+        let has_fallen_back =
+            record.request.packed_files.is_some() && matches!(ending.outcome, Outcome::Failed(_));
+        if is_check && is_cached || record.request.is_copy && !has_copied || has_fallen_back {
             return;
         }
         record.end = Some((now, ending.outcome.clone()));
@@ -279,22 +190,28 @@ impl Journal {
                 let Request { url, caller, .. } = &mut record.request;
                 url.set_audience(Audience::Users(vec![caller.uid]));
             }
+            state.batches.add(&record);
             (&mut state.failed, MAX_FAILED)
         } else {
+            state.batches.add(&record);
+            let ended = match record.request.batch {
+                Some(_) => &mut state.in_batches,
+                None => &mut state.ended,
+            };
             let is_continued = |earlier: &Record| {
                 let has_just_ended =
                     |(end, _): &(u64, _)| end + MAX_RANGE_GAP_MS > record.began_unix_ms;
                 earlier.task == record.task
-                    && earlier.request == record.request
+                    && record.request.continues(&earlier.request)
                     && earlier.end.as_ref().is_some_and(has_just_ended)
             };
             let at = record
                 .is_range()
-                .then(|| state.ended.iter().rposition(is_continued));
-            if let Some(earlier) = at.flatten().and_then(|at| state.ended.remove(at)) {
+                .then(|| ended.iter().rposition(is_continued));
+            if let Some(earlier) = at.flatten().and_then(|at| ended.remove(at)) {
                 record.absorb(earlier);
             }
-            (&mut state.ended, MAX_ENDED)
+            (ended, MAX_ENDED)
         };
         let time = Duration::from_millis(now.saturating_sub(record.began_unix_ms));
         record.rates = record.bytes.map(|bytes| rate(bytes, time));
@@ -302,16 +219,21 @@ impl Journal {
         records.drain(..records.len().saturating_sub(limit));
     }
 
-    /// The running downloads, and the last ones that ended.
-    pub fn records(&self) -> Vec<Record> {
+    /// The downloads and their batches.
+    pub fn snapshot(&self) -> Snapshot {
         let state = self.0.lock();
-        let mut all: Vec<_> = state.ended.iter().chain(&state.failed).cloned().collect();
-        all.extend(running_records(state));
-        let (mut copies, mut all): (Vec<_>, Vec<_>) =
+        let ended = [&state.ended, &state.in_batches, &state.failed];
+        let mut all: Vec<_> = ended.into_iter().flatten().cloned().collect();
+        let batches = state.batches.all();
+        let running: Vec<_> = running_records(state).collect();
+        let batches = batches.iter().filter_map(|it| it.record(&running));
+        let batches = batches.collect();
+        all.extend(running);
+        let (mut copies, mut records): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| it.request.is_copy);
-        copies.retain(|copy| !all.iter().any(|it| it.covers(copy)));
-        all.extend(copies);
-        all
+        copies.retain(|copy| !records.iter().any(|it| it.covers(copy)));
+        records.extend(copies);
+        Snapshot { records, batches }
     }
 
     /// Whether somebody on this host waits for a download. Jobs, volumes and child clusters do not count.
@@ -331,8 +253,16 @@ impl Journal {
     /// The bytes that callers have got since the node started, apart from jobs. Call it every few seconds, for rates and stalls.
     pub fn delivered(&self) -> u64 {
         let state = self.0.lock();
-        let ended = state.delivered;
-        running_records(state).fold(ended, |sum, it| sum.saturating_add(delivered(&it)))
+        let (ended, batches) = (state.delivered, state.batches.all());
+        let running: Vec<_> = running_records(state).collect();
+        for batch in batches {
+            drop(batch.record(&running));
+        }
+        // A pack's caller has nothing before the end.
+        let files = running
+            .iter()
+            .filter(|it| it.request.packed_files.is_none());
+        files.fold(ended, |sum, it| sum.saturating_add(delivered(it)))
     }
 }
 
@@ -372,20 +302,26 @@ impl Running {
     /// Returns `None` if it has just ended.
     fn look(&self) -> Option<Record> {
         let (so_far, now, cell) = (self.watch.so_far()?, Clock::now(), self.watch.wait_reason());
-        let (mut record, mut readings) = (self.record(&so_far), self.readings.lock());
-        if now - readings[1].0 >= RATE_WINDOW {
-            *readings = [readings[1], (now, record.bytes)];
+        let mut record = self.record(&so_far);
+        if let Some(pack) = self
+            .pack
+            .lock()
+            .upgrade()
+            .filter(|_| record.bytes == [0; 3])
+        {
+            let length = pack.files.iter().map(|it| it.length).sum();
+            record.bytes[1] = pack.gathered.load(Ordering::Relaxed).min(length);
         }
+        let reading = self.readings.lock().take(now, record.bytes);
         let is_receiving = cell.source().is_some_and(|it| it.silence < RATE_WINDOW);
         // A slow source may take longer than the window for one block.
-        let is_between_blocks = is_receiving && readings[0].1 == record.bytes;
-        let (then, before) = if is_between_blocks {
+        let is_between_blocks = is_receiving && reading.1 == record.bytes;
+        let since = if is_between_blocks {
             (so_far.began, [0; 3])
         } else {
-            readings[0]
+            reading
         };
-        let fetched = |at: usize| rate(record.bytes[at].saturating_sub(before[at]), now - then);
-        record.rates = [fetched(0), fetched(1), 0];
+        record.rates = recent_rates(since, now, record.bytes);
         record.waiting_for = cell.get();
         record.stalled_for = self.stalled_for(now, &record);
         Some(record)
@@ -421,14 +357,22 @@ fn delivered(record: &Record) -> u64 {
     counted.fold(0, |sum, bytes| sum.saturating_add(*bytes))
 }
 
+/// The rates from peers and from the source since a reading.
+fn recent_rates((then, before): (Now, [u64; 3]), now: Now, bytes: [u64; 3]) -> [u64; 3] {
+    let fetched = |at: usize| rate(bytes[at].saturating_sub(before[at]), now - then);
+    [fetched(0), fetched(1), 0]
+}
+
 fn rate(bytes: u64, time: Duration) -> u64 {
     u64::try_from(u128::from(bytes) * 1000 / time.as_millis().max(1)).unwrap_or(u64::MAX)
 }
 
-/// No critical section leaves its data half changed, so poisoning is ignored.
 #[cfg(test)]
 mod tests {
     use dfnode_api::get::{DownloadSender, GetError, GetEvent, GetProgress, GetSummary};
+
+    use dfnode_api::get::SourcePolicy;
+    use dfnode_tracker::TaskId;
 
     use super::*;
 
@@ -461,7 +405,7 @@ mod tests {
             );
             download.on_end(move |ending| own.end(ticket, &ending));
             sender.fail(error);
-            assert!(journal.records()[0].request.url.is_private());
+            assert!(journal.snapshot().records[0].request.url.is_private());
         }
     }
 
@@ -474,7 +418,7 @@ mod tests {
             journal.begin(Caller { uid: 1 }, &request, &download);
             download.on_end(drop);
             sender.set_task(TaskId::from_bytes([1; 32]));
-            assert_eq!(journal.records()[0].task.is_some(), has_task);
+            assert_eq!(journal.snapshot().records[0].task.is_some(), has_task);
         }
     }
 
@@ -482,7 +426,10 @@ mod tests {
     fn a_failure_outlasts_many_successes() {
         let journal = Arc::default();
         let (failing, _caller) = start(&journal, None);
-        assert_eq!(journal.records()[0].request.url.for_node(), "http://h/a?…");
+        assert_eq!(
+            journal.snapshot().records[0].request.url.for_node(),
+            "http://h/a?…"
+        );
         failing.fail(GetError::NotFound);
         for range in [None, Some((0, Some(1)))] {
             for _ in 0..2 * MAX_ENDED {
@@ -494,7 +441,7 @@ mod tests {
                 sender.send(GetEvent::Done(summary)).unwrap();
             }
         }
-        let mut records = journal.records();
+        let mut records = journal.snapshot().records;
         assert_eq!((records.len(), journal.delivered()), (MAX_ENDED + 1, 2048));
         assert!(records.pop().unwrap().waits.errors[0].1.contains("404"));
         assert_eq!(records.pop().unwrap().bytes, [0, 0, 1024]);
@@ -506,7 +453,7 @@ mod tests {
         let (sender, _caller) = start(&journal, None);
         let is_stalled_after = async |seconds| {
             tokio::time::advance(Duration::from_secs(seconds)).await;
-            journal.records()[0].stalled_for.is_some()
+            journal.snapshot().records[0].stalled_for.is_some()
         };
         assert!(!is_stalled_after(55).await);
         assert!(is_stalled_after(10).await);
