@@ -20,11 +20,12 @@ use dfnode_api::access::{Credential, Refusals, is_denial, task_of};
 use dfnode_api::get::Fetch;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
+use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_source::hubs::Place;
 use dfnode_source::pack::is_in_store;
 use dfnode_source::share::is_share;
 use dfnode_store::{SteadyClock, Store, version_id};
-use dfnode_tracker::{SourceFailure, TaskId, VersionId};
+use dfnode_tracker::{Freshness, SourceFailure, TaskId, VersionId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -82,6 +83,8 @@ pub(crate) struct Answers {
     clock: SteadyClock,
     credential_key: [u8; 32],
     news: Arc<News>,
+    /// The responses from which a job has built a public pack. Each confirms its file once, when the job takes that out.
+    pub(crate) packed: Recent<TaskId, (Content, Freshness)>,
     /// Signals every change.
     pub(crate) changes: watch::Sender<()>,
 }
@@ -123,6 +126,7 @@ impl Answers {
             clock,
             credential_key,
             news,
+            packed: Recent::new(AUTHORIZATION_TTL),
             changes: watch::Sender::new(()),
         }
     }

@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dfnode_api::access::task_of;
 use dfnode_api::get::Fetch;
 use dfnode_base::limits::Limiter;
 use dfnode_source::pack::{Errand, Gathered, Pack, PackReader, PackedFile};
@@ -325,12 +326,21 @@ impl Store<'_> {
         request.url = file.url(&request.url);
         let refused =
             |failure: &&SourceFailure| answers.note_failure(&cache, &request, failure, true);
+        let found = outcome.as_ref().inspect_err(refused).ok()?;
         let content = Content {
             version: file.version(),
-            is_public: outcome.as_ref().inspect_err(refused).ok()?.is_public,
+            is_public: found.is_public,
             was_private: false,
             asked,
         };
+        if found.is_public
+            && request.is_background()
+            && !answers.credential_of(&request).is_secret()
+        {
+            answers
+                .packed
+                .insert(task_of(&request, None), (content, found.freshness));
+        }
         answers.note_content(&cache, &request, content)
     }
 

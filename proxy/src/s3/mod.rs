@@ -22,7 +22,7 @@ use dfnode_content::upstream::{head, strip};
 use dfnode_http::{Body, classify};
 use dfnode_node::get::Fetch;
 use hyper::header::{AUTHORIZATION, HeaderMap};
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request, Response, StatusCode};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -71,8 +71,10 @@ pub(crate) async fn serve(
             Box::pin(shared.node.hooks().confirm_refusal(plain, class)).await;
         }
         let version = uncached::note(shared, &url, answer.status(), answer.headers());
-        let is_relayed = answer.extensions().get::<Bypass>().is_some();
-        if let Some(version) = version.filter(|_| is_latest && is_relayed) {
+        // A range may leave the cache without a whole copy of its version.
+        let may_be_uncached = answer.extensions().get::<Bypass>().is_some()
+            || answer.status() == StatusCode::PARTIAL_CONTENT;
+        if let Some(version) = version.filter(|_| is_latest && may_be_uncached) {
             shared
                 .node
                 .hooks()

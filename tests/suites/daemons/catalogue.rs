@@ -291,7 +291,7 @@ fn a_file_has_one_row_and_several_spellings() {
 }
 
 #[test]
-fn why_explains_the_named_pull_and_the_weights() {
+fn why_explains_the_named_pull_or_model() {
     let cluster = Cluster::start(&[""]);
     let ([node], base) = (cluster.each(), noise(1, 50_000));
     let images = ["team/app:1", "team/app:10", "team/other:1"].map(|name| {
@@ -305,24 +305,19 @@ fn why_explains_the_named_pull_and_the_weights() {
         node.wait_until_idle();
         image
     });
-    // On a slow machine, any file may be the one that was waited for.
-    let largest = |name: &str| {
+    let explained = |name: &str| {
         let download = node.json(&["why", name])["download"].take();
         let rest = download["name"].as_str().unwrap().strip_prefix(name);
         let is_named = rest.is_some_and(|it| !it.starts_with(char::is_alphanumeric));
         assert!(is_named, "{download:#}");
-        let has_waited = download["waited_seconds"] != serde_json::json!({});
-        assert!(has_waited || download["length"] == 50_000, "{download:#}");
-        (!has_waited).then_some(download)
+        download
     };
-    for (image, origin) in images
-        .iter()
-        .zip(["from_source", "from_cache", "from_cache"])
-    {
-        assert!(
-            largest(image).is_none_or(|it| it["bytes"][origin] == 50_000),
-            "{image}"
-        );
+    // The images have a layer in common, which counts for each pull.
+    for (image, from_cache) in images.iter().zip([false, true, true]) {
+        let download = explained(image);
+        let cached = download["bytes"]["from_cache"].as_u64().unwrap();
+        assert_eq!(cached >= 50_000, from_cache, "{download:#}");
+        assert_eq!(download["files"], 4, "{download:#}");
     }
     let (paths, weights) = (
         ('b'..'t').map(String::from).collect::<Vec<_>>(),
@@ -333,7 +328,7 @@ fn why_explains_the_named_pull_and_the_weights() {
     cluster.source.hub.commit("team/model", &files);
     node.load_model("team/model", &[]).unwrap();
     node.wait_until_idle();
-    largest(MODEL);
+    assert_eq!(explained(MODEL)["files"], files.len());
 }
 
 #[test]

@@ -22,10 +22,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How many packs are read or wait for their files to be taken out.
 const PACKS_AT_ONCE: usize = 4;
-/// After this time, a file that is taken out of its pack costs a request to the store: a private one counts from the
-/// pack's authorization, and a public one from its listing.
+/// This long after its pack was authorized, a private file that is taken out costs a request of its own.
 const MAX_GRANT_AGE: Duration = Duration::from_secs(10);
-const MAX_LISTING_AGE: Duration = Duration::from_mins(10);
 
 /// The packs of one job.
 pub(super) struct Packs<'a> {
@@ -113,7 +111,7 @@ impl<'a> Packs<'a> {
         let found = found.ok()?.filter(|it| it.version == version)?;
         if !request.has_credentials() {
             // A peer may have supplied the pack, so the file is only as fresh as the job's listing.
-            request.max_age = Some(MAX_LISTING_AGE);
+            request.max_age = Some(Fetch::ANY_AGE);
         } else if read.elapsed() < MAX_GRANT_AGE {
             request.seen = Some((found.version, Instant::now()));
         }

@@ -129,6 +129,13 @@ impl Catalogue {
             let item = |listed: &Listed| {
                 let mut item = item_of(&head.name, &request, place.as_ref(), listed);
                 let tasks = item.tasks.iter().filter(|_| place.is_none());
+                // An empty copy of an empty object is right under any version.
+                let is_empty = |task| {
+                    store
+                        .locate(task, None)
+                        .is_some_and(|it| it.range.is_empty())
+                };
+                let tasks = tasks.filter(|task| listed.length != Some(0) || !is_empty(**task));
                 let mut cached = tasks.flat_map(|task| store.cached_versions(*task));
                 item.outdated =
                     cached.find(|it| listed.version().is_some_and(|listed| listed != *it));

@@ -15,7 +15,7 @@ use dfnode_api::access::{Access, Answer, Applicant, CallerId};
 use dfnode_api::get::{ContentName, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent, is_web};
-use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, VersionId};
+use dfnode_tracker::{Extent, Freshness, Meta, SourceFailure, TaskId, VersionId};
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
@@ -66,12 +66,34 @@ impl Reads {
             return None;
         };
         // A later caller may need a response that is newer than its own request.
-        access
+        let (_, applicant) = access
             .callers_of(caller.task)
             .next_back()
             .filter(|(newest, _)| *newest == caller)?;
+        if applicant.request.is_background() && !applicant.credential.is_secret() {
+            return self.take_packed_response(now, caller.task, meta.version);
+        }
         let check = self.checks.remove(&caller)?;
         (check.version == meta.version && now - check.started < SHARED_CHECK_AGE).then_some(check)
+    }
+
+    /// Takes the response that has put a job's public file into its pack.
+    fn take_packed_response(
+        &self,
+        now: Now,
+        file: TaskId,
+        version: VersionId,
+    ) -> Option<SharedCheck> {
+        let packed = self.context.answers.packed.take(&file);
+        let (content, freshness) = packed.filter(|(it, _)| it.version == version)?;
+        let age = u64::try_from(content.asked.elapsed().as_micros()).ok()?;
+        let (share, outcome) = oneshot::channel();
+        share.send(Ok(freshness)).ok()?;
+        Some(SharedCheck {
+            version,
+            started: Now::from_micros(now.as_micros().checked_sub(age)?),
+            outcome,
+        })
     }
 
     /// Drops what was kept for a caller that has left.

@@ -123,16 +123,6 @@ impl<'a> Cell<'a> {
         if let Some(exit) = exit {
             assert_eq!(ask(status), failure(status, exit), "{name} without a copy");
         }
-        // Only the store can check the signature of an S3 client.
-        if self.entry == Entry::S3 {
-            assert_eq!(self.ask(node, None), Ok(()), "{name}");
-            assert_eq!(
-                [ask(status), ask(503)],
-                [Err(status.into()), Err(503)],
-                "{name}"
-            );
-            return;
-        }
         // Notes are written in the background, so the source keeps its answer for a further command.
         let outage_after = |status, expected| {
             assert_eq!(self.ask(node, status), expected, "{name} at {status:?}");

@@ -70,7 +70,7 @@ fn a_small_cache_costs_no_second_copy() {
 }
 
 #[test]
-fn a_failed_pack_and_its_bytes_are_counted() {
+fn a_failed_packs_bytes_count_and_its_download_has_not_failed() {
     let cluster = Cluster::start(&[""]);
     let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
     // The source sends this file to a pack's reader, which cannot use it.
@@ -79,7 +79,7 @@ fn a_failed_pack_and_its_bytes_are_counted() {
     folder.store.list_as(&format!("data/set/{last}"), &other);
     folder.get(a, None, "out");
     assert_eq!(from_source(a), folder.bytes());
-    assert_eq!(metric(a, "dfnode_download_failures"), 1);
+    assert_eq!(metric(a, "dfnode_download_failures"), 0);
 }
 
 #[test]

@@ -26,6 +26,28 @@ fn a_preheat_keeps_packs_and_spares_the_source() {
 }
 
 #[test]
+fn a_job_and_its_readers_ask_for_each_file_once() {
+    for command in ["preheat", "pin"] {
+        let cluster = Cluster::start(&["", ""]);
+        let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+        a.ok(&[command, URL, "--hosts=all", "--wait"]);
+        let counts = folder.store.take_counts();
+        assert!(counts.files == FILES && counts.checks < 5, "{counts:?}");
+        // A task's coordinator never saw the responses that made the packs, so each file may cost one check.
+        for most_checks in [FILES, 0] {
+            for node in [b, a] {
+                folder.get(node, None, "out");
+            }
+            let counts = folder.store.take_counts();
+            assert!(
+                counts.files == 0 && counts.checks <= most_checks,
+                "{command}: {counts:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_download_during_a_preheat_shares_its_reads() {
     let cluster = Cluster::start(&["", ""]);
     let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));

@@ -54,6 +54,19 @@ fn a_folder_is_one_row_whoever_brings_it() {
 }
 
 #[test]
+fn a_folder_with_an_empty_file_stays_whole_when_it_is_listed_again() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.store.put("data/set/empty", b"");
+    for output in ["first", "second"] {
+        folder.get(a, None, output);
+        a.wait_for_line(&["ls"], &[URL]);
+        let listed = a.ok(&["ls"]);
+        assert!(!listed.contains("partly"), "{output}: {listed}");
+    }
+}
+
+#[test]
 fn an_image_and_a_model_are_one_row_each() {
     let cluster = Cluster::start(&[""]);
     let ([a], source) = (cluster.each(), &cluster.source);
@@ -145,4 +158,23 @@ fn all_hosts_of_a_filtered_pin_have_the_same_part() {
         counts.sort_unstable();
         assert_eq!((counts, &row["files"]), ([0, 3], &json!(200)), "{row}");
     }
+}
+
+#[test]
+fn why_names_the_file_that_has_failed() {
+    let cluster = Cluster::start(&[""]);
+    let ([a], mut folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.put(&name(3), &["ann"]);
+    assert_ne!(a.run(&["get", URL, "-o", "out"]).code, Some(0));
+    a.wait_for_line(&["why", URL], &["error", &url_of(3), "403"]);
+    a.wait_for_line(&["why", "--files", URL], &["failed", &url_of(3)]);
+}
+
+#[test]
+fn why_prefers_the_folder_to_this_hosts_file_of_it() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &[]));
+    folder.get(a, None, "out");
+    b.get(&url_of(3));
+    assert_eq!(b.json(&["why", URL])["download"]["name"], URL);
 }
