@@ -163,7 +163,7 @@ fn name_of_rule(rule: &str) -> String {
     {
         return image.to_string();
     }
-    rule.to_owned()
+    dfnode_source::image_names::shown(rule)
 }
 
 async fn hosts(steer: &Steer) -> Result<Exit, Failure> {

@@ -107,7 +107,7 @@ impl FromStr for RemoveTarget {
             return Ok(Self::Id(text.to_ascii_lowercase()));
         }
         match text.parse() {
-            Ok(image @ Target::Image(_)) => Ok(Self::Named(image)),
+            Ok(image) if text.parse::<ImageName>().is_ok() => Ok(Self::Named(image)),
             Err(error) if !text.contains("://") && !Path::new(text).exists() => wrong(error),
             Ok(_) | Err(_) => source_url(text).map(|url| Self::Named(Target::of_url(&url, false))),
         }

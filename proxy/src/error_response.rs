@@ -58,9 +58,16 @@ pub(crate) fn blocked(block: Blocked) -> Response<Body> {
 
 /// Like [`blocked`], but in a registry's format. Engines garble or cut off any other body of a 403.
 pub(crate) fn blocked_image(block: Blocked) -> Response<Body> {
-    let message = format!("dfnode: {block}");
-    let errors = serde_json::json!({"errors": [{"code": "DENIED", "message": message}]});
-    let mut answer = blocked(block).map(|_| body::full(errors.to_string()));
+    let mut answer = in_registry_format(StatusCode::FORBIDDEN, "DENIED", &block.to_string());
+    answer.extensions_mut().insert(block);
+    answer
+}
+
+/// Like [`error`], with the body of a registry's error.
+pub(crate) fn in_registry_format(status: StatusCode, code: &str, what: &str) -> Response<Body> {
+    let message = format!("dfnode: {what}");
+    let errors = serde_json::json!({"errors": [{"code": code, "message": message}]});
+    let mut answer = error(status, what).map(|_| body::full(errors.to_string()));
     let json = HeaderValue::from_static("application/json");
     answer.headers_mut().insert(CONTENT_TYPE, json);
     answer

@@ -12,6 +12,7 @@ use dfnode_content::upstream::credential::Credential;
 use dfnode_content::upstream::{Client, Event, KeyedLocks, Recent};
 use dfnode_node::Handle;
 use dfnode_node::outbound::{Allowlist, TrustError};
+use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
 use hyper::Request;
 use parking_lot::Mutex;
@@ -31,6 +32,7 @@ use crate::origin::{Authority, Origin, Scheme};
 use crate::pulls::Pulls;
 use crate::s3::{Grants, Readers};
 use crate::serve::sha512::CorruptBlobs;
+use crate::serve::shared_image::Layout;
 use crate::stats::Stats;
 use crate::tools::{Servers, StoreUrl, Tools};
 use crate::usage::Accounts;
@@ -41,6 +43,10 @@ const SPOILT_TTL: Duration = Duration::from_mins(10);
 const WITHOUT_RANGES_TTL: Duration = Duration::from_mins(10);
 /// How long a repository's blobs are not claimed, after one claim has failed.
 const UNCLAIMED_TTL: Duration = Duration::from_secs(10);
+
+/// How long the list of a shared image stays in memory, and how many do.
+const LAYOUT_TTL: Duration = Duration::from_mins(10);
+const MAX_LAYOUTS: usize = 256;
 
 /// State shared by all connections.
 pub(crate) struct ProxyContext {
@@ -57,6 +63,8 @@ pub(crate) struct ProxyContext {
     pub(crate) without_ranges: Recent<[u8; 32]>,
     /// The repositories whose last claim has failed, usually because the cluster had the blob or was reading it.
     pub(crate) unclaimed: Recent<(Origin, String)>,
+    /// The folders of the shared images that were pulled last.
+    pub(crate) image_layouts: Recent<Address, Arc<Layout>>,
     pub(crate) distrust: Distrust,
     pub(crate) reviews: Reviews,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -148,6 +156,7 @@ impl ProxyContext {
             last_given: Recent::new(Duration::from_hours(24)),
             without_ranges: Recent::new(WITHOUT_RANGES_TTL),
             unclaimed: Recent::new(UNCLAIMED_TTL),
+            image_layouts: Recent::with_limit(LAYOUT_TTL, MAX_LAYOUTS),
             distrust: Distrust::default(),
             reviews: Reviews::default(),
             probing: KeyedLocks::default(),

@@ -33,7 +33,10 @@ impl Logins {
                 let login = StoredLogin::find(&image).await;
                 images.insert(name.clone(), (image, login));
             } else {
-                urls.push(url_of(name, args.recursive || target.is_folder())?);
+                // The name of a shared image is no URL.
+                let url = target.url().filter(|_| name.parse::<ImageName>().is_ok());
+                let url = url.map_or(name.as_str(), Url::as_str);
+                urls.push(url_of(url, args.recursive || target.is_folder())?);
                 names.push(name.clone());
             }
         }

@@ -21,6 +21,11 @@ pub struct ShareLimit {
 }
 
 impl ShareLimit {
+    /// How long a share may last.
+    pub(crate) const fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
     /// Checks a new share that lasts for `ttl`, and with which its user's shares have `bytes` together.
     pub(crate) fn check(&self, bytes: u64, ttl: Duration) -> Result<(), String> {
         if self.text == OFF {

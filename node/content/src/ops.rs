@@ -1,9 +1,11 @@
-//! The rows of the node's table of operations that the proxy answers and the view of the cluster asks for.
+//! The rows of the node's table of operations with which the proxy and the cluster ask each other.
 
+use crate::image::shared::{FindSharedImages, SharedImage};
 use crate::registry::images::{ImagePart, ListImageParts};
 use crate::upstream::{ListUnshared, Unshared};
 
 dfnode_node::operations! {
     "proxy-unshared":    ListUnshared   => Vec<Unshared>,  Use;
     "proxy-image-parts": ListImageParts => Vec<ImagePart>, Manage;
+    "find-images":       FindSharedImages => Result<Vec<SharedImage>, String>, Use;
 }

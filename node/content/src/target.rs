@@ -22,7 +22,7 @@ pub enum Target {
     Model(Url),
     /// A container image.
     Image(ImageName),
-    /// The address or the name of a shared file or folder.
+    /// The address or the name of a shared file, folder or image.
     Share(Url),
 }
 
@@ -183,8 +183,11 @@ impl FromStr for Target {
         }
         let is_url =
             text.contains("://") && !text.starts_with("docker:") && !text.starts_with("oci:");
-        match (text.parse(), text.parse()) {
-            (Ok(image), _) => Ok(Self::Image(image)),
+        match (text.parse::<ImageName>(), text.parse()) {
+            (Ok(image), _) => match image.share() {
+                Some(share) => Ok(Self::Share(share?.url())),
+                None => Ok(Self::Image(image)),
+            },
             (Err(error), _) if !is_url => Err(format!("{error}")),
             (_, Ok(url)) => Ok(Self::of_url(&url, false)),
             (_, Err(error)) => Err(format!("the URL is invalid: {error}")),

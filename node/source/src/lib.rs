@@ -35,6 +35,8 @@ mod held;
 mod hints;
 mod http;
 pub mod hubs;
+#[doc(hidden)]
+pub mod image_names;
 mod inspection;
 mod listing;
 mod open_response;

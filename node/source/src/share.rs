@@ -113,6 +113,10 @@ impl Address {
 }
 
 impl Name {
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Returns the name as a URL.
     pub fn url(&self) -> Url {
         let text = format!("{SCHEME}://{}", self.0);

@@ -16,7 +16,8 @@ use crate::bypass::Bypass;
 use crate::error_response;
 use crate::intercept::client::ClientSocket;
 use crate::origin::Authority;
-use crate::serve::test_image::TEST_REGISTRY;
+use crate::serve::shared_image;
+use crate::serve::test_image::is_own_registry;
 use crate::shared::ProxyContext;
 
 /// On another port, a listed host may have a service without TLS, such as SSH.
@@ -33,7 +34,13 @@ pub(crate) async fn serve(
         return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
     let origin = examine::https(&target);
-    if let Err(why) = shared.client.connections.check(&origin).await {
+    if shared_image::is_registry(&target) {
+        if shared.leaves().is_none() {
+            let what =
+                "shared images need a certificate authority; run `sudo dfnode setup --write`";
+            return error_response::forbidden(&what);
+        }
+    } else if let Err(why) = shared.client.connections.check(&origin).await {
         return error_response::forbidden(&why);
     }
     if let Err(blocked) = blocks::check(shared, &origin.to_string(), request.uri()) {
@@ -79,7 +86,7 @@ async fn choose(
     let dial = || shared.client.connections.tunnel(target, headers);
     let may_be_plain = target.port() != HTTPS_PORT && !hosts.has_recent_handshake(target);
     let why = match (shared.leaves(), hosts.verdict(target)) {
-        (Some(leaves), _) if target.host() == TEST_REGISTRY => return Ok(Route::Intercept(leaves)),
+        (Some(leaves), _) if is_own_registry(target) => return Ok(Route::Intercept(leaves)),
         // Nodes do not trust each other's certificate authorities.
         _ if Via::has_any_node(headers) => Bypass::FromNode,
         (_, Some(Verdict::Other | Verdict::Unclear)) => examine::no_registry(shared, target),

@@ -20,7 +20,8 @@ use crate::bypass::Bypass;
 use crate::incidents::{reads_image, record_pull};
 use crate::origin::Origin;
 use crate::serve::{
-    blob, checked_blob, file, lookup, manifest, relay, test_image, token, uncached, withdrawal,
+    blob, checked_blob, file, lookup, manifest, relay, shared_image, test_image, token, uncached,
+    withdrawal,
 };
 use crate::shared::ProxyContext;
 use crate::tools::packages;
@@ -44,7 +45,9 @@ pub(crate) async fn serve(
     origin: &Origin,
     request: Request<Body>,
 ) -> Response<Body> {
-    if let Err(why) = shared.client.connections.check(origin).await {
+    if !shared_image::is_registry(&origin.authority)
+        && let Err(why) = shared.client.connections.check(origin).await
+    {
         return error_response::forbidden(&why);
     }
     let serve = |request| serve_allowed(shared, origin, request);
@@ -89,7 +92,8 @@ async fn serve_allowed(
             &answer,
         );
     }
-    if is_pull && is_last {
+    // A lost shared image is a problem of its own, and no registry is to blame.
+    if is_pull && is_last && !shared_image::is_registry(&origin.authority) {
         record_pull(&shared.client, &origin.authority, &answer);
     }
     let answer = account.count(&origin.authority, answer);
@@ -102,6 +106,9 @@ async fn route(
     mut request: Request<Body>,
 ) -> Response<Body> {
     shared.stats.requests.add(1);
+    if shared_image::is_registry(&origin.authority) {
+        return Box::pin(shared_image::serve(shared, request.map(drop))).await;
+    }
     if let Some(response) = test_image::serve(shared, origin, &request) {
         return response;
     }

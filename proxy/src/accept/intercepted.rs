@@ -23,7 +23,7 @@ use crate::intercept::distrust::Sign;
 use crate::intercept::leaf::LeafCache;
 use crate::missing_steps;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::serve::test_image::TEST_REGISTRY;
+use crate::serve::test_image::is_own_registry;
 use crate::shared::ProxyContext;
 use crate::usage::Account;
 
@@ -121,7 +121,7 @@ impl Interception {
             .stats
             .rejected
             .add(u64::from(!matches!(sign, Sign::Silence(_))));
-        if host.host() != TEST_REGISTRY
+        if !is_own_registry(host)
             && !shared.drain.closing.is_cancelled()
             && shared.distrust.note_rejection(host, self.kind, sign)
         {

@@ -22,7 +22,7 @@ use crate::accept::{blocks, exchange, mirror_chain};
 use crate::bypass::Bypass;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::serve::relay;
+use crate::serve::{relay, shared_image};
 use crate::shared::ProxyContext;
 use crate::usage::Account;
 
@@ -74,10 +74,22 @@ pub(crate) async fn serve(
         }),
         (None, None) => Some(shared.mirror.clone()),
     };
-    let (Some(base), Some(mirrors)) = (base, mirror_chain::take(request.headers_mut())) else {
+    let (Some(base), Some(mut mirrors)) = (base, mirror_chain::take(request.headers_mut())) else {
         let what = "`ns`, `X-Dragonfly-Registry` or `X-Dfnode-Mirror` names no registry";
         return error_response::error(StatusCode::NOT_FOUND, what);
     };
+    let is_shared = |origin: &Origin| shared_image::is_registry(&origin.authority);
+    let base = match namespace.as_deref().and_then(upstream_of).filter(is_shared) {
+        Some(origin) => Base {
+            origin,
+            prefix: String::new(),
+        },
+        None => base,
+    };
+    // No other server may hear of a shared image, or answer for it.
+    if is_shared(&base.origin) {
+        mirrors.clear();
+    }
     request.headers_mut().remove(HOST);
     // Only containerd names the registry.
     let has_fallback = namespace.is_some();

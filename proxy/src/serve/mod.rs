@@ -13,6 +13,7 @@ pub(crate) mod multipart;
 pub(crate) mod range;
 pub(crate) mod relay;
 pub(crate) mod sha512;
+pub(crate) mod shared_image;
 pub(crate) mod sparse;
 pub(crate) mod test_image;
 pub(crate) mod token;

@@ -12,8 +12,9 @@ use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use crate::error_response;
-use crate::origin::Origin;
+use crate::origin::{Authority, Origin};
 use crate::pulls::TEST_NAMESPACE as NAMESPACE;
+use crate::serve::shared_image;
 use crate::shared::ProxyContext;
 
 /// The registry that only the proxy serves. Names under `.invalid` never resolve.
@@ -21,6 +22,11 @@ pub const TEST_REGISTRY: &str = "dfnode-doctor.invalid";
 
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const TAR_BLOCK_BYTES: usize = 512;
+
+/// Whether only the proxy serves `authority`, so that a tunnel would lead nowhere.
+pub(crate) fn is_own_registry(authority: &Authority) -> bool {
+    authority.host() == TEST_REGISTRY || shared_image::is_registry(authority)
+}
 
 /// Returns the name of a new test image in `registry`, which only the node `peer` serves.
 pub fn test_image_name(registry: &str, peer: &str) -> String {

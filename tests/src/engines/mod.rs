@@ -131,6 +131,11 @@ impl<'lab> Engines<'lab> {
             .get_or_insert_with(|| Containerd::start(host, way))
     }
 
+    /// Starts containerd, for commands of the caller's own.
+    pub fn start_containerd(&mut self) {
+        self.containerd();
+    }
+
     /// Has containerd remove all images and collect their files.
     pub fn remove_images(&mut self) {
         self.containerd().remove_images();

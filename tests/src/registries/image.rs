@@ -158,6 +158,17 @@ impl Storage {
         }
     }
 
+    /// Writes an image of one platform as an OCI folder.
+    pub fn export(&self, image: &Image, folder: &Path) {
+        let blobs = folder.join("blobs/sha256");
+        fs::create_dir_all(&blobs).unwrap();
+        for blob in image.blobs().chain([&image.top]) {
+            fs::copy(self.file(&blob.digest), blobs.join(blob.hex())).unwrap();
+        }
+        let index = json!({"schemaVersion": 2, "manifests": [image.top.descriptor(MANIFEST)]});
+        fs::write(folder.join("index.json"), index.to_string()).unwrap();
+    }
+
     /// Creates an OCI index with images for two architectures, and returns the image for `ours` (a `GOARCH` value).
     pub fn multi_arch(&self, repository: &str, ours: &str, layers: Vec<Layer>) -> Image {
         let types = (OCI_MANIFEST, OCI_CONFIG, OCI_LAYER);

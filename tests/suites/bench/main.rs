@@ -34,6 +34,7 @@ mod picture;
 mod proxy;
 mod pull;
 mod share;
+mod shared_image;
 mod sites;
 mod small;
 mod store;
@@ -77,6 +78,8 @@ enum Benchmark {
     Folder(folder::Plan),
     /// A shared file or folder goes from one host to all others, against the bound.
     Share(share::Plan),
+    /// An image without a registry is imported, and all other hosts pull it, against the bound.
+    SharedImage(shared_image::Plan),
     /// One big file between two nodes over an unshaped link, compared with nginx and curl.
     Pair(pair::Plan),
     /// All hosts pull an image with docker at once: through the nodes, and directly.
@@ -143,6 +146,7 @@ fn main() {
         | Benchmark::Delta(_)
         | Benchmark::Small(_)
         | Benchmark::Share(_)
+        | Benchmark::SharedImage(_)
         | Benchmark::Pair(_)
         | Benchmark::Idle(_)
         | Benchmark::Bystanders(_)
@@ -164,6 +168,7 @@ fn main() {
         Benchmark::Small(plan) => small::measure(&plan),
         Benchmark::Folder(plan) => folder::measure(&plan),
         Benchmark::Share(plan) => share::measure(&plan),
+        Benchmark::SharedImage(plan) => shared_image::measure(&plan),
         Benchmark::Pair(plan) => pair::measure(&plan),
         Benchmark::NoRoom(plan) => no_room::measure(&plan),
         Benchmark::Pull(plan) => pull::measure(&plan),

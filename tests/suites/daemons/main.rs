@@ -36,6 +36,7 @@ mod room;
 mod secrets;
 mod settings;
 mod share_names;
+mod shared_images;
 mod shares;
 mod stores;
 mod streams;

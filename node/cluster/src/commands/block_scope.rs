@@ -4,6 +4,7 @@ use dfnode_api::policy::{block_rule, web_urls};
 use dfnode_content::Target;
 use dfnode_content::image::ImageName;
 use dfnode_source::hubs::is_hash;
+use dfnode_source::image_names::shown;
 use dfnode_tracker::Digest;
 
 use crate::entries::block::at_source;
@@ -24,9 +25,10 @@ impl Scope {
         let (text, plain) = (text.trim(), block_rule(text));
         let is_bare = plain.is_ok() && !text.contains(['/', '@']) || text.starts_with("sha256:");
         let target = text.parse().ok().filter(|_| !is_bare);
-        let rule = match &target {
+        let image = target.as_ref().and_then(|_| text.parse::<ImageName>().ok());
+        let rule = match (&image, &target) {
             // An image without a tag is ambiguous: the user may mean a URL without its scheme, or all tags.
-            Some(Target::Image(image))
+            (Some(image), _)
                 if !text.ends_with(&format!(":{}", image.reference()))
                     && image.digest().is_none()
                     && !text.contains("://") =>
@@ -37,14 +39,16 @@ impl Scope {
                     "write {image} for that tag, {all} for all tags, or https://{text} for a file"
                 ))
             }
-            Some(Target::Image(image))
-                if !text.starts_with("http://") && !text.starts_with("https://") =>
-            {
+            (Some(image), Some(Target::Share(url))) => {
+                let by_tag = || block_rule(url.as_str());
+                image.digest().map_or_else(by_tag, |it| Ok(it.to_string()))
+            }
+            (Some(image), _) if !text.starts_with("http://") && !text.starts_with("https://") => {
                 let by_tag = || block_rule(image.url().as_ref().map_or(text, url::Url::as_str));
                 image.digest().map_or_else(by_tag, |it| Ok(it.to_string()))
             }
-            Some(Target::Model(_)) => plain.map(|it| format!("{}/", it.trim_end_matches('/'))),
-            Some(_) | None => plain,
+            (_, Some(Target::Model(_))) => plain.map(|it| format!("{}/", it.trim_end_matches('/'))),
+            _ => plain,
         };
         Ok(Self {
             rule: rule.map_err(Error::Invalid)?,
@@ -165,6 +169,7 @@ impl Scope {
         }
         notes.push(match &self.target {
             Some(Target::Image(_)) => "a container engine can still run the image if it already has a copy or falls back to the registry; delete the image from the engines and the registry too. Its layers are not blocked, because other images may use them",
+            Some(Target::Share(url)) if shown(url.as_str()) != url.as_str() => "the hosts remove the image, so share it again if you unblock it. A container engine can still run a copy that it already has",
             Some(Target::Share(_)) => "dfnode cannot remove the shared original, or the copies that users have downloaded",
             None if !is_host => "the content can still be downloaded if the download does not show this digest, or if a container engine falls back to the registry. dfnode does not delete the copies that users and engines already have",
             Some(_) | None => "clients and container engines can still reach the source directly, through a tunnel or by another name. dfnode does not delete the copies that they already have",

@@ -16,6 +16,7 @@ pub mod wishes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use dfnode_node::hooks::OfferedVersion;
 use dfnode_node::ops::row::Row;
@@ -55,8 +56,8 @@ use crate::record::list_sync::{self, PullList};
 use crate::record::removals::Outcome;
 use crate::record::sync::{self, PullRecord};
 use crate::shares::{
-    self, FindShare, ListShares, OfferFile, OfferedFile, Publish, Published, ShareVersion,
-    ShareView, Unshare,
+    self, CheckImage, FindShare, ListShares, OfferFile, OfferedFile, Publish, Published,
+    ShareVersion, ShareView, Unshare,
 };
 use crate::view::{Summarize, summarize};
 use crate::volumes::{self, ListVolumes, PrepareVolume, ReleaseVolume, VolumeState};
@@ -79,6 +80,7 @@ dfnode_node::operations! {
         "unshare":        WithKey<Unshare>         => Reply<Written>,           Use,          shares::unshare, DELETE "/api/v1/shares";
         "publish":        WithKey<Publish>         => Reply<Published>,         Use,          shares::publish;
         "find-share":     WithKey<FindShare>       => Reply<Vec<ShareVersion>>, Use,          shares::find;
+        "check-image":    WithKey<CheckImage>      => Reply<Duration>,          Use,          shares::check_image;
         "add-block":      WithKey<AddBlock>        => Reply<BlockChange>,       OperatorRole, blocks::add,     POST "/api/v1/blocks";
         "list-blocks":    WithKey<ListBlocks>      => Reply<Vec<BlockView>>,    ViewerRole,   blocks::list,    GET "/api/v1/blocks";
         "remove-block":   WithKey<RemoveBlock>     => Reply<BlockChange>,       OperatorRole, blocks::remove,  DELETE "/api/v1/blocks";

@@ -352,7 +352,9 @@ pub(crate) async fn explain(
     if bytes_of(&name).is_none() {
         // A name that this host knows, which may be private, goes to no other.
         for only in [Some(first.clone()), None] {
-            if matches.is_empty() {
+            // This host may have read a few public files of a folder that others have downloaded.
+            let is_inside = |it: &Download| !it.subject.is_private && it.subject.name != name;
+            if matches.is_empty() || name.ends_with('/') && matches.iter().all(is_inside) {
                 time = if only == Some(vec![me]) {
                     TIME_LIMIT
                 } else {
@@ -450,7 +452,9 @@ fn searchable(name: &str) -> Text {
         Ok(Target::Image(image)) if !name.ends_with(image.reference()) => image.repository().into(),
         Ok(target) if target.place().is_some_and(|it| it.has_owner()) => target.key().into(),
         Ok(target) if target.place().is_some() => target.to_string().replacen("/-/", "/", 1).into(),
-        Ok(target) => target.to_string().into(),
+        // Without a tag, the user means the whole repository.
+        Ok(Target::Share(_)) if !name.contains(':') => bare.into(),
+        Ok(target) => dfnode_source::image_names::shown(&target.to_string()).into(),
         Err(_) => bare.into(),
     }
 }

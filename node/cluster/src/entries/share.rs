@@ -6,9 +6,13 @@
 //! operator's key as `moved_by`, which release 0.2.0 ignores, and `access revoke --discard` signs an end for each such
 //! version. Before a node resolves a name, it pulls the record from the host of the newest version that it knows, for
 //! at most a second.
+//!
+//! A version has the name of an image only if root owns that name, and root or an operator has published the version.
+//! Every host checks that itself, because releases up to 0.5.0 let any user publish under any free name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::policy::{Blocked, Policy};
@@ -24,6 +28,8 @@ use crate::error::printable;
 pub const MAX_REPLICAS: usize = 32;
 /// How many versions a name keeps at most.
 pub const KEPT_VERSIONS: usize = 3;
+/// The longest time for which a share lasts.
+pub(crate) const MAX_TTL: Duration = Duration::from_hours(3650 * 24);
 /// How long a name stays its owner's after its last version has expired.
 const RESERVED_MS: u64 = 90 * 24 * 3_600_000;
 /// Is added to the time of a claim that most hosts have not witnessed, so that every release prefers one that they have.
@@ -84,6 +90,16 @@ impl Owner {
 }
 
 impl Share {
+    /// Whether it has the name of an image.
+    pub(crate) fn is_image(&self) -> bool {
+        self.name.as_ref().is_some_and(|it| it.image().is_some())
+    }
+
+    /// Whether root owns its name, and root or an operator has published it.
+    const fn may_be_image(&self) -> bool {
+        self.owner.uid == 0 && (self.uid == 0 || self.moved_by.is_some())
+    }
+
     /// The time until which its entry is needed: that of an expired version reserves the name.
     pub(crate) const fn until(&self) -> u64 {
         match self.name {
@@ -120,7 +136,8 @@ impl Share {
             Target::Address(address) => self.address.digest == address.digest,
             Target::Name(name) => self.name.as_ref() == Some(name),
             Target::Labelled(name, label) => {
-                self.name.as_ref() == Some(name) && self.label.as_ref() == Some(label)
+                let is_named = |own: &Name| own == name || own.is_of_same_repository(name);
+                self.name.as_ref().is_some_and(is_named) && self.label.as_ref() == Some(label)
             }
         }
     }
@@ -212,8 +229,8 @@ pub(crate) fn rival(record: &Record, unix_ms: u64, share: &Share) -> Option<Shar
     all.find(|it| it.name == share.name && unix_ms < it.expires && !it.owner.is(&share.owner))
 }
 
-/// The shares in effect, the newest first. If a share's user has lost the race for its name, the share is returned
-/// without a name.
+/// The shares in effect, the newest first. If a share's user has lost the race for its name, or may not use that of
+/// an image, the share is returned without a name.
 pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
     let mut all = among(record.starting_with(SHARE_PREFIX));
     all.retain(|(_, share)| unix_ms < share.until());
@@ -231,6 +248,9 @@ pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Shar
         match share.name.as_ref().and_then(|name| names.get_mut(name)) {
             Some((owner, count)) if owner.is(&share.owner) => {
                 *count += 1;
+                if share.is_image() && !share.may_be_image() {
+                    share.name = None;
+                }
                 return *count <= KEPT_VERSIONS;
             }
             Some(_) | None => share.name = None,
@@ -240,10 +260,14 @@ pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Shar
     all
 }
 
-/// Fails if an operator has blocked the share's name, label or address, with or without a last `/`.
+/// Fails if an operator has blocked the share's name, label or address, with or without a last `/`, or its image's digest.
 pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked> {
     if !policy.has_blocks() {
         return Ok(());
+    }
+    let label = share.label.as_ref().filter(|_| share.is_image());
+    if let Some(Ok(digest)) = label.map(|it| it.digest().parse()) {
+        policy.check_digest(&digest)?;
     }
     let address = Address {
         is_folder: false,
@@ -265,8 +289,11 @@ pub(crate) fn block_of_named(policy: &Policy, spec: &Spec) -> Option<Blocked> {
     let mut block = None;
     for url in urls.filter(dfnode_source::share::is_share) {
         let mut allowed = policy.check_url(&url);
-        if let Ok(Target::Labelled(name, _)) = url.as_str().parse() {
+        if let Ok(Target::Labelled(name, label)) = url.as_str().parse() {
             allowed = allowed.and_then(|()| policy.check_url(&name.url()));
+            if let (Some(_), Ok(digest)) = (name.image(), label.digest().parse()) {
+                allowed = allowed.and_then(|()| policy.check_digest(&digest));
+            }
         }
         block = Some(allowed.err()?);
     }

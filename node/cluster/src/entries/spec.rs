@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dfnode_api::sources::RepositoryId;
 use dfnode_node::store::Against;
 use dfnode_record::Entry;
+use dfnode_source::image_names::shown;
 use serde::{Deserialize, Serialize};
 
 use super::share::Share;
@@ -116,9 +117,8 @@ impl Spec {
     pub(crate) fn name(&self) -> String {
         match &self.names[..] {
             [] => String::new(),
-            [only] => only.clone(),
-            [name, _address] if self.share.is_some() => name.clone(),
-            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
+            [first, rest @ ..] if rest.is_empty() || self.share.is_some() => shown(first),
+            [first, rest @ ..] => format!("{} and {} more", shown(first), rest.len()),
         }
     }
 }

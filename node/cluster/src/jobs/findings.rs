@@ -2,6 +2,11 @@
 //!
 //! All hosts use the words that anybody may see, so that their findings merge. The asking node then adds the names.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use dfnode_base::ambient::unix_millis;
 use dfnode_node::ops::Principal;
 use dfnode_node::{Warning, WarningKind};
 use dfnode_view::problems::{Finding, ProblemKind};
@@ -12,12 +17,15 @@ use super::names::replaces;
 use super::placement::{is_abandoned, is_eligible, place};
 use super::progress::Problem;
 use crate::entries::job::Job;
+use crate::entries::share::Share;
 use crate::problems::platform;
 
 /// Is part of each warning about a job that this host lacks.
 pub(crate) const NOT_HERE: &str = "is not on this host, which";
 const MAKE_ROOM: &str = "make room there, or end some pins or shares";
 const AGAIN: &str = "pin it again";
+/// A shared image is a problem in the last quarter of its time, but for at most this long.
+const MAX_NOTICE_MS: u64 = 14 * 24 * 3_600_000;
 
 /// What `who` may call a job.
 fn title(job: &Job, who: Principal) -> String {
@@ -130,7 +138,7 @@ impl Jobs {
         found.collect()
     }
 
-    /// The pins that have failed, and the pins and shares that have too few hosts. Every host finds the same.
+    /// The pins that have failed, and the pins and shares that have too few hosts or are about to end. Every host finds the same.
     pub(crate) fn common_findings(&self) -> Vec<Finding> {
         let (all, roster, now) = (self.all(), self.members.roster(), Instant::now());
         let kind = ProblemKind::PinShort;
@@ -165,7 +173,25 @@ impl Jobs {
                     ..finding(kind, job, &what, remedy)
                 })
             });
-        found.collect()
+        found.chain(self.expiring_images()).collect()
+    }
+
+    /// The shared images that are near their end, each tag once.
+    fn expiring_images(&self) -> Vec<Finding> {
+        let (mut tags, now) = (BTreeSet::new(), unix_millis());
+        let mut images = super::shares::all(self);
+        images.retain(|(_, it)| it.is_image() && tags.insert(it.name.clone()));
+        images.retain(|(_, it)| {
+            let lifetime = it.expires.saturating_sub(it.created);
+            it.expires.saturating_sub(now) < MAX_NOTICE_MS.min(lifetime / 4)
+        });
+        let warn = |(job, share): &(Arc<Job>, Share)| {
+            let end = UNIX_EPOCH + Duration::from_millis(share.expires);
+            let what = format!("ends at {}", humantime::format_rfc3339_seconds(end));
+            let remedy = "share the image again, or no engine can pull it afterwards";
+            finding(ProblemKind::Warning, job, &what, remedy)
+        };
+        images.iter().map(warn).collect()
     }
 
     /// Whether a pin or share has too few hosts, and one that could hold it has lately vanished.

@@ -80,6 +80,11 @@ pub(super) fn place<'a>(
         }
     }
     let wanted = |&(_, eligible): &(usize, usize)| match spec.hosts.count {
+        // An image gets its replicas unasked, so a small cluster is no fault. A host that has vanished is one.
+        Some(count) if spec.share.as_ref().is_some_and(|it| it.is_image()) => {
+            let is_lost = |it: &&Host| it.is_missed() && !is_eligible(spec, it, now);
+            count.min(eligible + roster.all().filter(is_lost).count())
+        }
         // A pin waits for further hosts.
         Some(count) if spec.is_pin => count,
         Some(count) => count.min(eligible),

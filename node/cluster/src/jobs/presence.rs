@@ -60,7 +60,7 @@ pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<H
         return Ok(reply);
     }
     let Ok(share::Target::Name(name) | share::Target::Labelled(name, _)) =
-        request.name.parse::<share::Target>()
+        shares::parse(&request.name, "")
     else {
         return Ok(reply);
     };
@@ -90,8 +90,11 @@ async fn answer(
         return Ok(plain(here::has_files(jobs, job)));
     }
     let is_id = name.parse::<u32>().is_ok();
-    let mut target: Target = name.parse().map_err(Error::Invalid)?;
+    let mut target = shares::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
     let mut found = named(jobs, &name).await;
+    if matches!(target, Target::Share(_)) && found.is_empty() {
+        found = named(jobs, &target.key()).await;
+    }
     let mut asker = (actor.sight(&jobs.record), actor.caller().uid);
     // A client of the API may not choose the hub that is asked.
     if let Some(url) = target
@@ -118,6 +121,12 @@ async fn answer(
                         .any(|it| it.source == place.endpoint)
             });
         }
+    }
+    // A pin keeps the files of an image whose tag has ended, but no engine can pull that tag.
+    if let Ok(share::Target::Name(tag)) = shares::parse(&name, "")
+        && tag.image().is_some()
+    {
+        found.retain(|job| job.spec.share.is_some());
     }
     found.retain(|job| job.is_listed || job.is_active());
     let mut inquiry = Inquiry {

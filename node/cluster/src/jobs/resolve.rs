@@ -257,7 +257,7 @@ async fn add(
         let what = "a digest alone has no source; write IMAGE@DIGEST, or the file's URL";
         return Err(Error::Invalid(what.to_owned()));
     }
-    let mut target: Target = name.parse().map_err(Error::Invalid)?;
+    let mut target = super::shares::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
     let mut fetch = target.url().map(|url| fetch(request, name, url));
     let (sources, settings) = (
         jobs.cx.node.sources(),

@@ -1,15 +1,20 @@
 //! Finds the job that keeps a share, by the share's name or address.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::{Blocked, plain};
 use dfnode_base::ambient::unix_millis;
+use dfnode_content::image::{DOCKER_HUB, ImageName};
 use dfnode_node::get::Fetch;
+use dfnode_source::image_names::{IMAGE_REGISTRY, shown};
 use dfnode_source::share::{Address, Name, Target};
-use tokio::time::timeout;
+use futures::future::join_all;
+use tokio::time::{Instant, timeout};
 
 use super::Jobs;
+use super::placement::place;
 use crate::entries::job::{File, Job};
 use crate::entries::share::{Share, check_blocks, rival};
 use crate::error::Error;
@@ -19,6 +24,8 @@ use crate::record::sync::pull_from;
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the host of a name has to say whether there is a newer version.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many of an image's hosts are asked.
+const MAX_ASKED: usize = 3;
 
 /// The shares in effect, the newest first.
 pub(crate) fn all(jobs: &Jobs) -> Vec<(Arc<Job>, Share)> {
@@ -52,14 +59,34 @@ pub(super) fn is_at(job: &Job, address: &Address) -> bool {
 
 /// Reads the name or address of a share. For any other target, the error ends with `advice`.
 pub(crate) fn parse(text: &str, advice: &str) -> Result<Target, Error> {
+    if let Some(image) = text.parse().ok().as_ref().and_then(ImageName::share) {
+        return image.map_err(Error::Invalid);
+    }
+    let is_tagged = |it: ImageName| it.registry() == DOCKER_HUB && !text.contains(DOCKER_HUB);
+    if text.contains(':') && text.parse().is_ok_and(is_tagged) {
+        return Err(Error::Invalid(format!(
+            "that is no share; write {IMAGE_REGISTRY}/{text} for a shared image. {advice}"
+        )));
+    }
     text.parse().map_err(|error| match text.parse() {
         Ok(dfnode_content::Target::Share(_)) | Err(_) => Error::Invalid(error),
         Ok(_) => Error::Invalid(format!("that is no share; {advice}")),
     })
 }
 
+/// Gives an image that is named by its digest the tag under which jobs know it.
+pub(super) fn with_tag(jobs: &Jobs, target: dfnode_content::Target) -> dfnode_content::Target {
+    let meant = target.url().and_then(|url| url.as_str().parse().ok());
+    let tagged = meant.and_then(|meant| {
+        matches!(&meant, Target::Labelled(name, _) if name.image().is_some()).then_some(())?;
+        let (_, share) = all(jobs).into_iter().find(|it| it.1.matches(&meant))?;
+        Some(share.name?.url_with(share.label.as_ref()))
+    });
+    tagged.map_or(target, dfnode_content::Target::Share)
+}
+
 pub(crate) fn not_found(target: &Target) -> Error {
-    let url = plain(&target.url());
+    let url = shown(&plain(&target.url()));
     Error::NotFound(format!("{url} is not shared; `dfnode jobs` lists what is"))
 }
 
@@ -83,23 +110,36 @@ async fn wait_until(jobs: &Jobs, limit: Duration, is_there: impl Fn() -> bool) {
     let _ = timeout(limit, waiting).await;
 }
 
-/// Gets a version that the name's host has written just before, and that has not spread yet.
+/// Gets a version that has been written just before, and that has not spread yet.
+///
+/// It asks the host of the newest version. An image's tag may have moved from another host, whose command has waited for
+/// the replicas. All versions of a name prefer the same hosts for those, so it asks them too.
 pub(crate) async fn catch_up(jobs: &Jobs, name: &Name) {
-    let host = versions_of(jobs, name)
-        .first()
-        .map(|(job, _)| job.asking_host);
-    let is_up = |host: &_| {
-        jobs.members
-            .roster()
-            .live()
-            .any(|it| it.member.peer == *host)
+    let Some((job, share)) = versions_of(jobs, name).into_iter().next() else {
+        return;
     };
-    if let Some(host) = host.filter(|host| *host != jobs.cx.node.peer() && is_up(host)) {
-        let pull = jobs
-            .record
-            .lock()
-            .pull(Some(dfnode_record::SHARE_PREFIX.to_owned()));
-        let _ = timeout(ASK_TIMEOUT, pull_from(&jobs.record, host, pull)).await;
+    let (roster, mut hosts) = (jobs.members.roster(), BTreeSet::from([job.asking_host]));
+    if share.is_image() {
+        let placed = place(job.id, &job.spec, job.asking_host, &roster, Instant::now());
+        hosts.extend(
+            placed
+                .chosen
+                .iter()
+                .take(MAX_ASKED)
+                .map(|it| it.member.peer),
+        );
+    }
+    let is_up = |host: &_| roster.live().any(|it| it.member.peer == *host);
+    hosts.retain(|host| *host != jobs.cx.node.peer() && is_up(host));
+    let ask = |host: &_| {
+        let prefix = dfnode_record::SHARE_PREFIX.to_owned();
+        let pull = jobs.record.lock().pull(Some(prefix));
+        timeout(ASK_TIMEOUT, pull_from(&jobs.record, *host, pull))
+    };
+    if !join_all(hosts.iter().map(ask).collect::<Vec<_>>())
+        .await
+        .is_empty()
+    {
         jobs.refresh();
     }
 }
@@ -128,7 +168,8 @@ async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Sh
         Target::Name(name) | Target::Labelled(name, _) => {
             catch_up(jobs, name).await;
             let find = || {
-                let mut versions = versions_of(jobs, name);
+                let (_, meant) = all(jobs).into_iter().find(|it| it.1.matches(target))?;
+                let mut versions = versions_of(jobs, meant.name.as_ref()?);
                 let place = versions.iter().position(|it| it.1.matches(target))?;
                 Some(versions.split_off(place))
             };
@@ -137,7 +178,7 @@ async fn versions_from(jobs: &Jobs, target: &Target) -> Result<Vec<(Arc<Job>, Sh
             find().ok_or_else(|| {
                 Error::NotFound(format!(
                     "{} is not shared; `dfnode jobs` lists the shares, and a pin keeps an ended one only under its address",
-                    plain(&target.url())
+                    shown(&plain(&target.url()))
                 ))
             })
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use dfnode_source::hubs::is_hash;
+use dfnode_source::image_names::shown;
 use dfnode_view::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -153,7 +154,11 @@ impl JobView {
             filters: printable(&spec.filters),
             export: spec.is_exported,
             keep_access_seconds: spec.keep_access_seconds,
-            names: spec.names.clone(),
+            names: if spec.share.as_ref().is_some_and(|it| it.is_image()) {
+                vec![spec.name()]
+            } else {
+                spec.names.iter().map(|it| shown(it)).collect()
+            },
             versions: versions_of(job),
             unconfirmed: feed.is_unconfirmed,
             place: spec.hosts.to_string(),

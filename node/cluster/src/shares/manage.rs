@@ -97,6 +97,9 @@ pub struct ShareView {
     /// The label of this version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// The name and the digest with which engines pull it, if it is an image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// Whether a reader must know a key besides.
     pub secret: bool,
     /// The user who may move or end it.
@@ -145,7 +148,8 @@ pub(super) fn check_owner(
         return Ok(());
     }
     let (name, owner) = (share.clone().spec().name(), share.owner.describe());
-    let name = share.name.as_ref().map_or(name, Name::to_string);
+    let own = share.name.as_ref().filter(|_| !share.is_image());
+    let name = own.map_or(name, Name::to_string);
     if owner_key.is_some() {
         return Err(Error::Forbidden(format!(
             "{name} belongs to {owner}, and this is not its owner key; name the file that its owner last gave to --owner-key"
@@ -252,6 +256,13 @@ pub(crate) async fn list(
     }
     let view = |((_, share), pin): ((Arc<Job>, Share), JobView)| ShareView {
         address: share.address.to_string(),
+        image: (share.name.clone().zip(share.label.as_ref())).and_then(|(name, label)| {
+            Some(format!(
+                "{}@{}",
+                Target::Name(name).image()?,
+                label.digest()
+            ))
+        }),
         name: share.name.map(String::from),
         label: share.label.map(String::from),
         secret: share.is_secret,

@@ -1,9 +1,10 @@
-//! Files and folders that users share.
+//! Files, folders and images that users share.
 //!
 //! A share is a [pin](crate::jobs) that needs no role. The sharer's host is its asking host, and always holds it.
 //!
 //! - `offer` takes a user's open files, and `publish` writes the share that they make up, under a key from `slots`.
 //! - `claims` asks the members before a name is first used.
+//! - `images` has the rights to the names of images, and finds their versions for the proxy.
 //! - `manage` finds and lists shares, and `unshare` ends them.
 //! - `renewals` leads from the id of a share to that of the same content shared again.
 //! - `versions` ends a name's earlier versions, for `--keep` and for room. `acknowledged` saves which of them were ready.
@@ -11,6 +12,7 @@
 
 mod acknowledged;
 mod claims;
+mod images;
 mod manage;
 mod offer;
 mod publish;
@@ -23,6 +25,8 @@ mod versions;
 use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use self::images::check as check_image;
+pub use self::images::{CheckImage, IMAGE_REPLICAS};
 pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
 pub(crate) use self::manage::{find, list};
 pub use self::offer::{Batch, OfferFile, OfferedFile};
@@ -44,6 +48,7 @@ pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<Shares> {
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });
+    images::offer(jobs);
     upkeep::start(&shares);
     jobs.cx.spawn(versions::follow(Arc::clone(&shares)));
     shares

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Shares;
+use super::images::{IMAGE_REPLICAS, check_publisher};
 use super::manage::{check_owner, is_owner, is_owner_key};
 use super::slots::{displaced, slot};
 use super::versions::{self, Spare};
@@ -21,7 +22,8 @@ use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
 use crate::entries::share::{
-    KEPT_VERSIONS, MAX_REPLICAS, Owner, Share, UNWITNESSED, among, claim, in_effect, rival,
+    KEPT_VERSIONS, MAX_REPLICAS, MAX_TTL, Owner, Share, UNWITNESSED, among, check_blocks, claim,
+    in_effect, rival,
 };
 use crate::error::Error;
 use crate::jobs::{self, Jobs, listing};
@@ -30,7 +32,6 @@ use crate::record::audit::name_of;
 /// The limits on the shares of one host, and of one of its users. Each version counts.
 const MAX_SHARES: usize = 512;
 const MAX_SHARES_PER_USER: usize = 128;
-const MAX_TTL: Duration = Duration::from_hours(3650 * 24);
 /// An entry lasts at least this long, so that it does not lapse while it is written.
 const MIN_ENTRY_MS: u64 = 60_000;
 
@@ -83,6 +84,11 @@ pub struct Published {
 }
 
 impl Publish {
+    /// Its name, if that is an image's.
+    fn image(&self) -> Option<&Name> {
+        self.name.as_ref().filter(|it| it.image().is_some())
+    }
+
     /// Returns the share's address.
     fn check(&self) -> Result<Address, String> {
         let (true, Some(first)) = (self.parts.len() <= MAX_PARTS + 1, self.parts.first()) else {
@@ -102,6 +108,9 @@ impl Publish {
         }
         if self.name.is_some() && first.address.key.is_some() {
             return Err("a secret share cannot have a name".to_owned());
+        }
+        if self.image().is_some() && self.owner_key.is_some() {
+            return Err("an image has no owner key, with which any user could end it".to_owned());
         }
         Ok(first.address)
     }
@@ -129,13 +138,19 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
         &files,
     ))
     .await?;
-    if request.replicas.is_some_and(|count| count > 0) {
+    if request.replicas.is_some_and(|count| count > 0) || request.image().is_some() {
         jobs.members.await_newcomers().await;
     }
     let is_witnessed = Box::pin(super::claims::is_witnessed(jobs, request.name.as_ref())).await;
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
     let share = next_version(jobs, actor, request, address, is_witnessed)?;
+    if share.is_image()
+        && let Err(block) = check_blocks(jobs.cx.node.hooks().policy(), &share)
+    {
+        let what = format!("nothing was shared, because {block}; `dfnode unblock` ends a block");
+        return Err(Error::Forbidden(what));
+    }
     Box::pin(jobs::check_clock(jobs, &share)).await?;
     let given_up = Box::pin(make_way(shares, &share, &files, request.ttl)).await?;
     let (ended, ends) = ends(jobs, &share, &given_up.all);
@@ -196,6 +211,12 @@ async fn make_way(
     spare.retain(|it| !new.repeats(&it.share));
     let mut spare = spare.into_iter();
     let mut given_up = GivenUp::default();
+    // Another host's version with the same digest would take the place of an earlier digest. With an admin key, no
+    // member accepts this host's signature for its end.
+    if new.is_image() && jobs.record.lock().admins().is_empty() {
+        let repeated = earlier.iter().filter(|(_, it)| new.repeats(it));
+        given_up.all.extend(repeated.map(|(_, it)| it.id));
+    }
     // The name would drop its oldest version, even if that is the only acknowledged one.
     let is_full = earlier.len() >= KEPT_VERSIONS && earlier.iter().all(|(_, it)| !new.repeats(it));
     if is_full
@@ -224,7 +245,9 @@ async fn make_way(
         let Err(refusal) = allowed.and(fits) else {
             return Ok(given_up);
         };
-        let Spare { share, .. } = spare.next().ok_or(refusal)?;
+        // Pods may run an image's earlier versions by their digests.
+        let next = spare.next().filter(|_| !new.is_image());
+        let Spare { share, .. } = next.ok_or(refusal)?;
         given_up.all.push(share.id);
         given_up.for_room.push(share.id);
     }
@@ -289,6 +312,17 @@ fn next_version(
         created: now,
         expires: now + ttl_ms,
     };
+    if let Some(name) = request.image() {
+        check_publisher(jobs, actor, name)?;
+        // Other hosts do not know the node's own user, and a revoked operator must not keep the name.
+        share.owner.uid = 0;
+        if actor.is_root() {
+            share.uid = 0;
+        } else {
+            share.moved_by = actor.key().map(SecretKey::public);
+        }
+        share.replicas = request.replicas.unwrap_or(IMAGE_REPLICAS);
+    }
     let record = jobs.record.lock();
     let newest = if let Some(name) = &share.name {
         // This host's clock alone ends no reservation.
@@ -306,12 +340,14 @@ fn next_version(
     if let Some(newest) = newest {
         let owner_key = request.owner_key.as_ref();
         check_owner(jobs, actor, owner_key, &newest, "move")?;
-        let is_own = is_owner(jobs, actor, &newest) && newest.owner.uid == uid;
+        let is_own = is_owner(jobs, actor, &newest) && newest.owner.uid == share.uid;
         if !is_own && !is_owner_key(jobs, owner_key, &newest) {
             share.moved_by = actor.key().map(SecretKey::public);
         }
-        share.replicas = request.replicas.unwrap_or(newest.replicas);
-        share.keep = request.keep.or(newest.keep);
+        if !share.is_image() {
+            share.replicas = request.replicas.unwrap_or(newest.replicas);
+            share.keep = request.keep.or(newest.keep);
+        }
         share.owner = newest.owner;
         share.owner_key = share.owner_key.or(newest.owner_key);
         if is_witnessed && rival(&jobs.record.lock(), now, &share).is_none() {
@@ -359,8 +395,12 @@ fn check_limits(
     let on_host = all.len();
     all.retain(|(_, share)| share.uid == new.uid);
     if on_host >= MAX_SHARES || all.len() >= MAX_SHARES_PER_USER {
+        let images = all.iter().rev().filter(|(_, it)| it.is_image());
+        let oldest: Vec<_> = images.take(3).map(|(job, _)| job.spec.name()).collect();
+        let oldest = (!oldest.is_empty()).then(|| format!(", such as {}", oldest.join(", ")));
         return Err(Error::Failed(format!(
-            "a user has at most {MAX_SHARES_PER_USER} shares on a host, and a host {MAX_SHARES}; end some with `dfnode unshare`"
+            "a user has at most {MAX_SHARES_PER_USER} shares on a host, and a host {MAX_SHARES}; end some with `dfnode unshare`{}",
+            oldest.unwrap_or_default()
         )));
     }
     let files = all.iter().flat_map(|(job, _)| &job.files).chain(files);

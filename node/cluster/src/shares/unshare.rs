@@ -6,6 +6,7 @@ use std::sync::Arc;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Entry, Role, SecretKey, Signer as _, shares_of};
+use dfnode_source::image_names::shown;
 use dfnode_source::share::{Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -83,7 +84,7 @@ pub(crate) async fn unshare(
         actor.log(record, &format!("ended a share of {}", owner.describe()));
     }
     record.audit.flush().await;
-    let url = plain(&target.url());
+    let url = shown(&plain(&target.url()));
     let what = match (&target, &found[0].1.name) {
         (_, Some(name)) if found[0].1.expires <= unix_millis() => {
             format!("released the name {name}, whose share had expired")
@@ -129,9 +130,9 @@ fn choose(
         is_meant(jobs, share, target) && name.is_none_or(|name| share.name.as_ref() == Some(name))
     });
     if matches!(target, Target::Labelled(..)) {
-        // As in `get`, a label means the newest version that has it.
-        let newest = found.iter().map(|(_, share)| share.created).max();
-        found.retain(|(_, share)| Some(share.created) == newest);
+        // As in `get`, a label means the newest version that has it. The digest of an image may have several tags.
+        let mut names = BTreeSet::new();
+        found.retain(|(_, share)| names.insert(share.name.clone()));
     }
     prefer(&mut found, |share| is_owner(jobs, actor, share));
     // Root counts as the owner of every user's share.

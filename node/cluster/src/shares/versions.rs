@@ -275,7 +275,7 @@ pub(super) async fn settle(shares: &Shares, newest: &Share, view: &mut JobView) 
             let (true, Some(place @ 1..)) = (is_newest, place) else {
                 continue;
             };
-            let crowded = if is_waiting() {
+            let crowded = if is_waiting() || newest.is_image() {
                 None
             } else {
                 crowded_host(view, &old.view)

@@ -15,6 +15,8 @@ use dfnode_view::content::{File, Kind, Version};
 use super::View;
 use super::names::{self, Address, is_public_image, kind_of};
 use super::packed::{self, Content};
+use crate::entries::job::Job;
+use crate::entries::share::Share;
 use crate::jobs::pinned_ids;
 
 /// The limit on the packed files that the list has one by one.
@@ -33,7 +35,7 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
     let make = async move {
         let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
         let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
-        let readers = own.jobs.readers.keys();
+        let (readers, versions) = (own.jobs.readers.keys(), crate::jobs::shares::all(&own.jobs));
         let store = own.cx.node.hooks().store();
         let inventory = spawn_blocking(move || {
             let Some(store) = store else {
@@ -41,7 +43,7 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
             };
             let pinned = pinned_ids(&store, &jobs);
             let content = packed::expand(&store, tasks, groups, MAX_PACKED_FILES);
-            list(content, &shares, pinned, &readers)
+            list(content, &shares, &versions, pinned, &readers)
         })
         .await
         .unwrap_or_default();
@@ -58,6 +60,7 @@ fn list(
         counts,
     }: Content,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
+    versions: &[(Arc<Job>, Share)],
     pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
 ) -> Inventory {
@@ -83,6 +86,11 @@ fn list(
                 .filter(|it| it.1 == group.family && it.2 == group.source);
             list.add_folder(&group, &own.map(|it| it.0).collect::<Vec<_>>());
         }
+    }
+    let (files, listed) = super::shared_images::files(versions, &list.tasks, &list.pinned);
+    list.listed.extend(listed);
+    for file in files {
+        list.add(file, Audience::Everybody, None);
     }
     for (id, task) in std::mem::take(&mut list.tasks) {
         if !list.listed.contains(&id) {

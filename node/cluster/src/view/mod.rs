@@ -19,6 +19,7 @@ mod packed;
 pub(crate) mod problems;
 mod processor;
 mod runs;
+mod shared_images;
 mod sites;
 mod state;
 

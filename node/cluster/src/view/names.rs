@@ -7,6 +7,7 @@ use dfnode_content::Target;
 use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_content::image::ImageName;
 use dfnode_content::registry::tasks_at;
+use dfnode_source::image_names::shown;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
 use dfnode_view::content::Kind;
@@ -117,7 +118,7 @@ pub(super) fn shares(jobs: &Jobs) -> BTreeMap<TaskId, BTreeSet<String>> {
             .filter(|_| job.spec.share.is_some() || job.spec.names.len() == 1);
         if let Some(name) = name.filter(|name| matches!(name.parse(), Ok(Target::Share(_)))) {
             for file in &job.files {
-                shares.entry(file.task).or_default().insert(name.clone());
+                shares.entry(file.task).or_default().insert(shown(name));
             }
         }
     }

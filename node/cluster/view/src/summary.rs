@@ -186,6 +186,13 @@ impl Summary {
                 (rows.min(OVERVIEW_DOWNLOADS), MAX_LISTED_WAVES)
             }
         };
+        if let Question::Downloads {
+            within: Some(_), ..
+        } = question
+        {
+            // A failed file must not be lost among thousands of later ones.
+            self.downloads.sort_by_key(|it| it.state);
+        }
         self.has_more |= waves::cut(&mut self.downloads, files, each);
         self.down
             .sort_by_key(|host| std::cmp::Reverse(host.down_since_unix_ms));

@@ -5,6 +5,7 @@ pub(crate) mod manifest;
 mod name;
 mod platform;
 mod reader;
+pub mod shared;
 mod stored_logins;
 
 pub use self::login::RegistryLogin;

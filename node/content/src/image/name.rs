@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use dfnode_http::origin::Origin;
+use dfnode_source::image_names::IMAGE_REGISTRY;
+use dfnode_source::share;
 use dfnode_tracker::Digest;
 use url::Url;
 
@@ -65,6 +67,14 @@ impl ImageName {
         self.reference
             .contains(':')
             .then(|| self.reference.parse().ok())?
+    }
+
+    /// The share that it means, if it is in the registry of shared images. The error is for the user.
+    pub fn share(&self) -> Option<Result<share::Target, String>> {
+        let host = self.origin.authority.host().trim_end_matches('.');
+        let repository = self.folder.strip_prefix("/v2/");
+        let repository = repository.filter(|_| host == IMAGE_REGISTRY)?;
+        Some(share::Target::of_image(repository, &self.reference))
     }
 
     /// Another tag or digest of its repository.

@@ -142,6 +142,38 @@ impl List {
         .to_owned())
     }
 
+    /// A folder in which each file is a part of its own.
+    ///
+    /// # Errors
+    /// If no receiver would accept it.
+    pub fn of_whole_files(files: &BTreeMap<String, Part>) -> Result<Self, String> {
+        let above = files.keys().flat_map(|path| {
+            let ends = path.match_indices('/');
+            ends.map(|(end, _)| path[..end].to_owned())
+        });
+        let folders = above.collect::<BTreeSet<_>>().into_iter();
+        let mut list = Self {
+            format: FORMAT,
+            parts: Vec::new(),
+            folders: folders.map(|path| Folder { path, mode: 0o755 }).collect(),
+            files: Vec::new(),
+            links: Vec::new(),
+        };
+        for (path, part) in files {
+            let place = list.parts.iter().position(|it| it == part);
+            list.files.push(File {
+                path: path.clone(),
+                mode: 0o644,
+                part: place.unwrap_or(list.parts.len()),
+                offset: 0,
+                length: part.length,
+                hash: None,
+            });
+            list.parts.extend(place.is_none().then_some(*part));
+        }
+        list.check().map(|()| list)
+    }
+
     /// The bytes whose digest names the folder.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()

@@ -62,7 +62,7 @@ declare namespace Api {
   type SettingException = { hosts: Names; why: string };
   type SettingView = { key: string; value: string; zone: string | null };
   type Severity = "ok" | "warning" | "error";
-  type ShareView = { address: string; expires_unix_ms: number; files: number; label?: string | null; name: string | null; owner: string; pin: JobView; secret: boolean };
+  type ShareView = { address: string; expires_unix_ms: number; files: number; image?: string | null; label?: string | null; name: string | null; owner: string; pin: JobView; secret: boolean };
   type Span = "minutes" | "hour" | "day" | "month";
   type State = "running" | "failed" | "copying" | "done" | "abandoned" | "holds";
   type Traffic = { from_cache: Array<number>; from_parent: Array<number>; from_peers: Array<number>; from_source: Array<number>; start_unix_ms: number; step_seconds: number };

@@ -35,7 +35,7 @@ use self::stall::{KEEP_ALIVE_BYTES, Stall, is_one_of_many};
 use self::twin::Twin;
 use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
-use self::whole_file::WholeFile;
+pub(super) use self::whole_file::WholeFile;
 use crate::origin::Origin;
 use crate::shared::ProxyContext;
 use crate::usage::Origins;

@@ -24,10 +24,10 @@ const SLOW_HASH_BYTES_PER_SEC: u64 = 50_000_000;
 /// The bytes of a response do not have their digest, or are not there to be compared with it.
 #[derive(Debug, thiserror::Error)]
 #[error("the file has not matched its digest")]
-pub(super) struct Mismatch;
+pub(in crate::serve) struct Mismatch;
 
 /// The check of one response. Each chunk passes through [`Self::hold`] and [`Self::release`].
-pub(super) struct WholeFile {
+pub(in crate::serve) struct WholeFile {
     /// The digest in the file's name. Without one, the node may know a checksum from the source.
     named: Option<Digest>,
     length: u64,
@@ -53,7 +53,7 @@ enum State {
 }
 
 impl WholeFile {
-    pub(super) const fn new(named: Option<Digest>, length: u64) -> Self {
+    pub(in crate::serve) const fn new(named: Option<Digest>, length: u64) -> Self {
         Self {
             named,
             length,
@@ -76,14 +76,19 @@ impl WholeFile {
     }
 
     /// Prepares for bytes that are not in the file of `node`.
-    pub(super) fn leave(&mut self, node: &ByteStream) {
+    pub(in crate::serve) fn leave(&mut self, node: &ByteStream) {
         if matches!(self.state, State::Node) {
             self.state = catch_up(self.named.as_ref(), node);
         }
     }
 
     /// Takes the next chunk. With the last one, it may take `node` too.
-    pub(super) fn hold(&mut self, chunk: Bytes, is_last: bool, node: &mut Option<Box<ByteStream>>) {
+    pub(in crate::serve) fn hold(
+        &mut self,
+        chunk: Bytes,
+        is_last: bool,
+        node: &mut Option<Box<ByteStream>>,
+    ) {
         self.held = chunk.clone();
         let (state, named) = (
             std::mem::replace(&mut self.state, State::Ended),
@@ -97,7 +102,7 @@ impl WholeFile {
     }
 
     /// The held bytes that the client may have next. `None` if none are held.
-    pub(super) async fn release(&mut self) -> Result<Option<Bytes>, Mismatch> {
+    pub(in crate::serve) async fn release(&mut self) -> Result<Option<Bytes>, Mismatch> {
         while let Some(pending) = &mut self.pending {
             match timeout(DRIP_PERIOD, pending).await {
                 Ok(state) => {

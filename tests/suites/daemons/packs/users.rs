@@ -1,7 +1,5 @@
 //! What several users of one host see of a private folder in packs.
 
-use std::process::Command;
-
 use dfnode_testkit::skip::skip_unless_ci;
 use dfnode_tests::lab::Job;
 
@@ -12,15 +10,7 @@ use crate::fixture::{Cluster, Node};
 type User = (u32, &'static str);
 
 fn succeeds(node: &Node, (uid, key): User, args: &[&str]) -> bool {
-    let usual = node.command(args);
-    let mut command = Command::new("setpriv");
-    // The capability lets that user reach the program and the socket.
-    command.args(["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]);
-    command.arg(format!("--reuid={uid}"));
-    command.arg(usual.get_program()).args(usual.get_args());
-    let variables = usual.get_envs().filter_map(|it| Some((it.0, it.1?)));
-    command.env_clear().envs(variables);
-    command.current_dir(usual.get_current_dir().unwrap());
+    let mut command = node.command_as(uid, args);
     if args[0] == "get" {
         command.env("AWS_ACCESS_KEY_ID", key);
         command.env("AWS_SECRET_ACCESS_KEY", "dummy");

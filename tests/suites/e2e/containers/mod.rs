@@ -9,4 +9,5 @@ mod pass_through;
 mod pull_faults;
 mod pulls;
 mod setup;
+mod shared_images;
 mod soak;

@@ -8,6 +8,7 @@ use dfnode_api::names::Audience;
 use dfnode_content::catalogue::Group;
 use dfnode_node::hooks::{BatchRecord, Record, Snapshot};
 use dfnode_node::ops::Principal;
+use dfnode_source::image_names::IMAGE_REGISTRY;
 use dfnode_view::Text;
 use dfnode_view::content::Kind;
 use dfnode_view::downloads::Subject;
@@ -65,7 +66,7 @@ impl Entry {
 
     fn of_batch(batch: BatchRecord, sight: &Sight) -> Self {
         let BatchRecord { sum, totals, .. } = batch;
-        let mut subject = subject(&sum, sum.request.url.for_node(), None, &Index::default());
+        let mut subject = subject(&sum, sum.request.url.for_node(), None);
         if subject.kind == Kind::File {
             subject.kind = Kind::Folder;
         }
@@ -135,6 +136,11 @@ pub(super) async fn read(view: &View, sight: &Sight) -> Vec<Entry> {
         let images = groups_of(record, manifest.as_ref()).into_iter();
         pulls.extend(images.map(|it| (&*it.exact_name, record.began_unix_ms)));
     }
+    let only_share = |it: &Record| {
+        let shares = index.shares.get(&it.task?).filter(|it| it.len() == 1)?;
+        Some((shares.first()?.as_str(), it.began_unix_ms))
+    };
+    let begun: Pulls<'_> = records.iter().filter_map(only_share).collect();
     let batches = batches.into_iter();
     let mut batches: BTreeMap<_, _> = batches
         .map(|it| (it.number, Entry::of_batch(it, sight)))
@@ -148,7 +154,8 @@ pub(super) async fn read(view: &View, sight: &Sight) -> Vec<Entry> {
             record.request.url.set_audience(Audience::Everybody);
         }
         let url = record.request.url.for_node();
-        let mut subject = subject(&record, url, groups.first().copied(), &index);
+        let mut subject = subject(&record, url, groups.first().copied());
+        name_share(&mut subject, &record, &index, &begun);
         let batch = record.request.batch.and_then(|it| batches.get_mut(&it));
         subject.within = match &batch {
             Some(batch) => Some(batch.subject.id.clone()),
@@ -222,7 +229,7 @@ fn aliases(address: &Address, groups: &[&Group], who: Principal) -> (Vec<Text>, 
         .into()
 }
 
-fn subject(record: &Record, url: &str, group: Option<&Group>, index: &Index) -> Subject {
+fn subject(record: &Record, url: &str, group: Option<&Group>) -> Subject {
     let is_private = record.request.url.is_private();
     // A request that the node refused has no task.
     let unrouted = || blake3::hash(url.as_bytes()).to_string();
@@ -255,19 +262,24 @@ fn subject(record: &Record, url: &str, group: Option<&Group>, index: &Index) -> 
         subject.name = group.map_or(row, |it| it.name.clone()).into();
         subject.part = Some(format!("{what} {digits:.SHORT_DIGEST$}").into());
     }
+    subject
+}
+
+/// Makes a download a part of its share. Of several, that is the one whose own parts were `begun` last before it.
+fn name_share(subject: &mut Subject, record: &Record, index: &Index, begun: &Pulls<'_>) {
     let shares = record.task.and_then(|task| index.shares.get(&task));
-    if let Some(share) = shares
-        .and_then(|shares| shares.last())
-        .filter(|it| ***it != *subject.name)
-    {
-        let digits = subject
-            .name
-            .trim_end_matches('/')
-            .rsplit('/')
-            .next()
-            .unwrap_or_default();
+    let last_start = |name: &&String| {
+        let mut own = begun.range((name.as_str(), 0)..=(name.as_str(), record.began_unix_ms));
+        own.next_back().map(|it| it.1)
+    };
+    let share = shares.and_then(|shares| shares.iter().max_by_key(last_start));
+    if let Some(share) = share.filter(|it| ***it != *subject.name) {
+        let digits = subject.name.trim_end_matches('/').rsplit('/').next();
+        let digits = digits.unwrap_or_default();
         subject.part = Some(format!("part {digits:.SHORT_DIGEST$}").into());
         subject.name = share.as_str().into();
+        if share.starts_with(IMAGE_REGISTRY) {
+            subject.kind = Kind::Image;
+        }
     }
-    subject
 }

@@ -230,9 +230,11 @@ impl Runs {
                 map = downloads::map_of(&Held::whole(progress.done_bytes).runs, wanted);
             }
         }
+        let file = troubled.and_then(|it| it.request.url.show_to(self.who));
+        let file = file.map(|url| format!("{}: ", url.trim_end_matches("?…")));
         let errors = errors.map(|(unix_ms, text)| Trouble {
             unix_ms,
-            text: text.into(),
+            text: (file.clone().unwrap_or_default() + &text).into(),
         });
         Run {
             peers: record.peers.into(),

@@ -67,6 +67,7 @@ fn steps() -> Vec<(&'static str, Step)> {
     steps.extend(named![
         uses::the_socket_and_tmp_are_usable,
         uses::a_pod_reaches_only_named_upstreams,
+        uses::a_pod_runs_a_shared_image,
     ]);
     if full() {
         steps.extend(named![

@@ -154,3 +154,31 @@ pub(super) fn a_pod_reaches_only_named_upstreams(site: &mut Site<'_>) {
         assert!(done.stderr.contains(" 403 "), "{url}: {done:#?}");
     }
 }
+
+/// The registry has that image only under another name.
+pub(super) fn a_pod_runs_a_shared_image(site: &mut Site<'_>) {
+    let (image, folder) = (
+        site.image("test/built", 1_000_000),
+        site.lab.dir().join("built"),
+    );
+    site.registries.storage().export(&image, &folder);
+    let name = site.cluster.run(&format!(
+        "tar -c -C {} . | kubectl exec -i {} -c dfnode -- dfnode share --image team/app:1 -",
+        folder.display(),
+        site.pods()[0].name()
+    ));
+    assert_eq!(
+        name.trim(),
+        format!("dfnode.invalid/team/app:1@{}", image.top.digest)
+    );
+    site.cluster
+        .create_pod("shared", &site.hosts[2], "dfnode.invalid/team/app:1");
+    site.cluster.wait_for_pod("shared");
+    site.cluster.run("kubectl delete pod shared");
+    let url = "http://dfnode.invalid/v2/team/app/manifests/1";
+    let wget = format!("kubectl exec peer-b -- env http_proxy={POD_PROXY} wget -O- {url}");
+    let refused = site.cluster.try_run(&wget).stderr;
+    assert!(refused.contains("403"), "{refused}");
+    site.cluster
+        .run("kubectl exec daemonset/dfnode -- dfnode unshare dfnode.invalid/team/app:1");
+}

@@ -1,54 +1,43 @@
 //! `dfnode share`, `unshare` and `shares`.
 
+mod archive;
+mod image;
+mod import;
+mod sharer;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{self, Write as _};
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use dfnode_base::ambient::{random_bytes, seed};
-use dfnode_base::descriptor::is_on_fuse;
+use dfnode_base::ambient::random_bytes;
 use dfnode_cluster::SecretKey;
 use dfnode_cluster::jobs::JobState;
 use dfnode_cluster::shares::{
-    Batch, FindShare, ListShares, OfferFile, OfferedFile, Publish, ShareVersion, ShareView,
-    SharedPart, Unshare,
+    FindShare, ListShares, Publish, ShareVersion, ShareView, SharedPart, Unshare,
 };
 use dfnode_content::Selection;
-use dfnode_content::share::{List, Part, Source, Tree, open_file};
-use dfnode_node::control::Client;
+use dfnode_content::share::Tree;
 use dfnode_source::share::{Address, Key, Name};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use self::sharer::{Sharer, unreadable};
 use super::format::{table_or, time};
-use super::hashing::Meter;
 use super::{owner_key, progress};
 use crate::args::{ShareArgs, SteerArgs};
-use crate::client::{Steer, refusal};
+use crate::client::Steer;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::{get, print};
 
-/// How many large files the node hashes at once.
-const FILES_AT_ONCE: usize = 4;
-
-/// Hands one share's files to the node.
-struct Sharer<'a> {
-    steer: &'a Steer,
-    args: &'a ShareArgs,
-    key: Option<Key>,
-    batch_id: u64,
-    /// The length of all files.
-    all_bytes: u64,
-    meter: Meter,
-    /// The length of the folder's large files, if the cache copies them.
-    copied_bytes: Cell<u64>,
-    /// Whether a restart of the node would lose a file.
-    is_fragile: Cell<bool>,
-}
+/// How long a share lasts unless its user says otherwise.
+const TTL: Duration = Duration::from_hours(7 * 24);
+const ENDED: &str = "the share has ended, or one with fewer replicas has replaced it";
 
 pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
+    if let Some(name) = &args.image {
+        return Box::pin(image::share(args, name)).await;
+    }
     let found = std::fs::metadata(&args.path).with_context(|| args.path.display().to_string());
     let found = found.map_err(|error| Failure::new(Exit::Usage, error))?;
     let is_folder = found.is_dir();
@@ -81,26 +70,21 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         owner_key::check_unlinked(key, tree.paths().map(|it| args.path.join(it)))?;
     }
     let all_bytes = tree.as_ref().map_or_else(|| found.len(), Tree::bytes);
-    let sharer = Sharer {
-        steer: &steer,
-        args,
-        key: args.secret.then(|| Key(random_bytes())),
-        batch_id: seed(),
-        all_bytes,
-        meter: Meter::start(all_bytes),
-        copied_bytes: Cell::new(0),
-        is_fragile: Cell::new(false),
-    };
+    let key = args.secret.then(|| Key(random_bytes()));
+    let sharer = Sharer::new(&steer, args.name.clone(), key, all_bytes);
     let (address, mut parts, files) = if let Some(tree) = tree {
         let mut earlier = None;
         if let Some(previous) = previous.as_ref().filter(|it| it.is_reusable) {
             let data = steer.data_dir.folder();
             earlier = get::share::cached_list(data, previous.address).await;
         }
-        sharer.offer_folder(tree, earlier.as_ref()).await?
+        sharer.offer_folder(args, tree, earlier.as_ref()).await?
     } else {
         (
-            sharer.offer_file(&args.path, true).await?.address,
+            sharer
+                .offer_file(&args.path, true, args.copy)
+                .await?
+                .address,
             Vec::new(),
             1,
         )
@@ -115,11 +99,10 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
         files,
         replicas: args.replicas,
         keep: args.keep,
-        ttl: args.ttl.0,
+        ttl: args.ttl.as_ref().map_or(TTL, |it| it.0),
     };
     let published = steer.call(publish).await?;
-    let is_fragile = sharer.is_fragile.get();
-    drop(sharer);
+    let is_fragile = sharer.finish();
     let problem = published.problem.iter();
     print::warnings(
         problem.map(|it| format!("the share may be evicted here, because this host {it}")),
@@ -200,8 +183,7 @@ async fn report(
                 .skip(told.replace(notes.len()))
                 .for_each(print::note);
         }
-        let ended = "the share has ended, or one with fewer replicas has replaced it";
-        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!(ended)))
+        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!(ENDED)))
     };
     let mut share = view().await?;
     if !steer.is_json {
@@ -258,140 +240,6 @@ fn describe(share: &ShareView, args: &ShareArgs) -> String {
     )
 }
 
-impl Sharer<'_> {
-    /// Returns the folder's address, its parts and the number of its files.
-    async fn offer_folder(
-        &self,
-        mut tree: Tree,
-        earlier: Option<&List>,
-    ) -> Result<(Address, Vec<SharedPart>, usize), Failure> {
-        let (root, follows) = (&self.args.path, self.args.follow_links);
-        let groups = tree.divide(earlier).map_err(unreadable)?;
-        let paths = groups.iter().filter_map(|group| match &group.source {
-            Source::File(path) => Some(path),
-            Source::Pack | Source::Kept(_) => None,
-        });
-        if self.args.copy {
-            let found = paths.clone().filter_map(|path| path.metadata().ok());
-            self.copied_bytes.set(found.map(|it| it.len()).sum());
-        }
-        let offers = stream::iter(paths).map(|path| self.offer_file(path, follows));
-        let large: Vec<_> = offers.buffered(FILES_AT_ONCE).try_collect().await?;
-        let mut large = large.into_iter();
-        for group in &groups {
-            let part = match group.source {
-                Source::Kept(part) => {
-                    self.meter.finish(tree.bytes_of(group));
-                    part
-                }
-                Source::File(_) => part_of(&large.next().context("a file was not offered")?),
-                Source::Pack => {
-                    let pack =
-                        temporary(|pack| tree.pack(group, &self.meter.follow(pack.try_clone()?)))?;
-                    self.meter.finish(tree.bytes_of(group));
-                    part_of(&self.offer(&pack, true, root).await?)
-                }
-            };
-            tree.assign(group, part);
-        }
-        let (list, bytes) = tree.finish().map_err(unreadable)?;
-        let file = temporary(|mut file| file.write_all(&bytes))?;
-        let address = Address {
-            is_folder: true,
-            ..self.offer(&file, true, root).await?.address
-        };
-        let mut bases = earlier
-            .map(|it| list.bases(it))
-            .unwrap_or_default()
-            .into_iter();
-        let part = |part: &Part| SharedPart {
-            address: address.part(part.digest),
-            base: bases.next().flatten().map(|digest| address.part(digest)),
-        };
-        Ok((
-            address,
-            list.parts.iter().map(part).collect(),
-            list.files.len(),
-        ))
-    }
-
-    async fn offer_file(&self, path: &Path, follows_link: bool) -> Result<OfferedFile, Failure> {
-        let file = open_file(path, follows_link).map_err(unreadable)?;
-        let file = self.meter.follow(file);
-        // The node reads no file whose server a user may stall.
-        let offered = if is_on_fuse(&file)? {
-            let copy = temporary(|mut copy| io::copy(&mut &*file, &mut copy).map(drop))?;
-            self.offer(&copy, true, path).await?
-        } else {
-            self.offer(&file, self.args.copy, path).await?
-        };
-        drop(file);
-        self.meter.finish(offered.length);
-        Ok(offered)
-    }
-
-    async fn offer(&self, file: &File, copy: bool, path: &Path) -> Result<OfferedFile, Failure> {
-        let mut request = OfferFile {
-            key: self.key,
-            copy,
-            batch: Some(Batch {
-                id: self.batch_id,
-                name: self.args.name.clone(),
-                bytes: self.copied_bytes.get(),
-                all_bytes: self.all_bytes,
-            }),
-            file: None,
-        };
-        let mut client = Client::connect(&self.steer.data_dir.socket()).await?;
-        let mut offered = client.call_with(&request, Some(file)).await?;
-        // A node of release 0.3.0 or earlier takes no batch.
-        if offered
-            .as_ref()
-            .is_err_and(|it| it.message.contains("unknown field"))
-        {
-            request.batch = None;
-            client = Client::connect(&self.steer.data_dir.socket()).await?;
-            offered = client.call_with(&request, Some(file)).await?;
-        }
-        for note in offered.iter().flat_map(|it| &it.notes) {
-            self.meter.note(note);
-        }
-        self.is_fragile
-            .update(|it| it || offered.as_ref().is_ok_and(|it| !it.is_lasting));
-        offered.map_err(|error| {
-            let Failure { exit, error } = refusal(error);
-            Failure::new(
-                exit,
-                error.context(format!("cannot share {}", path.display())),
-            )
-        })
-    }
-}
-
-const fn part_of(offered: &OfferedFile) -> Part {
-    Part {
-        digest: offered.address.digest,
-        length: offered.length,
-    }
-}
-
-/// A nameless file with what `write` has written.
-fn temporary(write: impl FnOnce(&File) -> io::Result<()>) -> Result<File, Failure> {
-    let advice = "cannot write a temporary file; name a folder with room in TMPDIR";
-    let file = tempfile::tempfile().context(advice)?;
-    match write(&file) {
-        Ok(()) => Ok(file),
-        Err(error) if dfnode_node::disk::is_full(error.kind()) => {
-            Err(Failure::new(Exit::NoSpace, anyhow!(error).context(advice)))
-        }
-        Err(error) => Err(unreadable(error)),
-    }
-}
-
-fn unreadable(error: io::Error) -> Failure {
-    Failure::new(Exit::Usage, error)
-}
-
 pub(super) async fn end(
     share: String,
     name: Option<Name>,
@@ -427,11 +275,14 @@ pub(super) fn table(shares: &[ShareView]) -> String {
             .as_ref()
             .map(|it| format!("@{it}"))
             .unwrap_or_default();
-        let name = match &share.name {
-            Some(name) if names.insert(name) => format!("{name}{label}"),
-            Some(name) => format!("{name}{label} (earlier)"),
-            None if share.secret => "(secret)".to_owned(),
-            None => "-".to_owned(),
+        let is_newest = share.name.as_ref().is_some_and(|it| names.insert(it));
+        let name = match (&share.image, &share.name) {
+            (Some(image), _) if is_newest => image.split('@').take(1).collect(),
+            (Some(image), _) => format!("{image} (earlier)"),
+            (None, Some(name)) if is_newest => format!("{name}{label}"),
+            (None, Some(name)) => format!("{name}{label} (earlier)"),
+            (None, None) if share.secret => "(secret)".to_owned(),
+            (None, None) => "-".to_owned(),
         };
         let pin = &share.pin;
         [
