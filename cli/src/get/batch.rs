@@ -23,7 +23,7 @@ use super::progress::Progress;
 use super::report::Report;
 use super::rounds::Rest;
 use super::shared::{Shared, options};
-use super::{dry_run, listed, name, request, unlisted};
+use super::{dry_run, listed, name, reporter, request, unlisted};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
 use crate::interrupt::{interrupted, interruptible};
@@ -203,7 +203,7 @@ async fn run(
         .folder
         .parallel
         .map_or(FILES_AT_ONCE, |count| count.get().into());
-    let beginning = Box::pin(shared.reporter.begin(shared, &mut plan));
+    let beginning = Box::pin(reporter::begin(shared, &mut plan));
     shared.stop.run_until_cancelled(beginning).await;
     let rounds = (&mut plan, &mut rest);
     let downloading =
@@ -211,9 +211,9 @@ async fn run(
     tokio::select! {
         biased;
         downloaded = Box::pin(downloading) => downloaded?,
-        never = Box::pin(shared.reporter.keep_reporting(shared)) => match never {},
+        never = Box::pin(reporter::keep_reporting(shared)) => match never {},
     }
-    let ending = Box::pin(shared.reporter.report(shared, true));
+    let ending = Box::pin(reporter::report(shared, true));
     shared.stop.run_until_cancelled(ending).await;
     if let Some(rest) =
         rest.filter(|it| it.may_have_unlisted() && !shared.is_quiet && tally.missing.is_empty())
@@ -335,9 +335,9 @@ impl Tally {
             tidied = tidying.await.ok_or_else(interrupted)?;
             let is_last = rest.as_ref().is_none_or(Rest::has_ended);
             self.is_listing = !is_last;
-            shared.reporter.add_round(plan);
+            reporter::add_round(shared, plan);
             if is_last {
-                shared.reporter.end_listing();
+                reporter::end_listing(shared);
             }
             let lengths = plan.items.values().map(|item| item.entry.length);
             let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();
@@ -443,7 +443,7 @@ impl Tally {
             self.total.add(&report);
             let note = report.note().filter(|_| self.notes.len() < MAX_NAMED);
             self.notes.extend(note.map(str::to_owned));
-            shared.reporter.add_file(&plan.items[path], &report);
+            reporter::add_file(shared, &plan.items[path], &report);
             progress.show_count(self.files, self.planned, self.is_listing);
         }
         for path in listed::merged(plan.items.keys()) {

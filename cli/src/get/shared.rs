@@ -1,9 +1,10 @@
 //! The node, the credentials and the options that all downloads of one command use.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
+use dfnode_node::ops::ReportBatch;
 use tokio::sync::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 use url::Url;
@@ -13,7 +14,6 @@ use super::idle::IdleConnections;
 use super::node::NodeFinder;
 use super::opener::{Opened, Opener};
 use super::progress::Progress;
-use super::reporter::Reporter;
 use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::exit::{Exit, Failure};
 use crate::{config, print};
@@ -31,7 +31,8 @@ pub(super) struct Shared {
     /// Downloads share the output's disk, except one that has found it full.
     pub(super) disk: RwLock<()>,
     pub(super) failed_packs: FailedPacks,
-    pub(super) reporter: Reporter,
+    /// What the node is told about each folder, by the index of its base.
+    pub(super) folders: parking_lot::Mutex<BTreeMap<usize, ReportBatch>>,
     /// The positions of the command's URLs to which no pin keeps this caller's access.
     pub(super) without_kept_access: Mutex<BTreeSet<usize>>,
 }
@@ -58,7 +59,7 @@ impl Shared {
             has_told_of_writer: AtomicBool::new(false),
             disk: RwLock::new(()),
             failed_packs: FailedPacks::default(),
-            reporter: Reporter::default(),
+            folders: parking_lot::Mutex::default(),
             without_kept_access: Mutex::default(),
         })
     }

@@ -5,7 +5,7 @@
 //! further members, and those that have it leave hints. A download that would fail otherwise always asks them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dfnode_api::access::task_of;
@@ -20,10 +20,10 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
+use super::hints::Hints;
 use super::unpack::{Purpose, Stay, unpack};
 use crate::driver::Command;
 use crate::ops::{Call, OpError, Operations, Topic};
@@ -82,50 +82,30 @@ pub(crate) async fn unpack_here(
     Ok(has_it)
 }
 
-/// What the keepers have said of a bucket, and how true that has been.
-#[derive(Default)]
-pub(super) struct Hints {
-    /// The hash of each folder, and its host.
-    folders: Vec<(String, PeerId)>,
-    misses: AtomicU32,
-    /// Whether a hinted host has had a file, so that one which it lacks is probably in no pack.
-    has_hit: AtomicBool,
-    /// Held while further members are asked.
-    search: Mutex<Search>,
+async fn read_hints(topic: &Topic<'_>) -> Hints {
+    let found = topic.find(&[NOTE.to_owned()], Reach::Keepers).await.pop();
+    let text = found.and_then(|it| it.youngest).map(|it| it.text);
+    let hint = |line: &str| {
+        let (folder, peer) = line.split_once(' ')?;
+        Some((folder.to_owned(), peer.parse().ok()?))
+    };
+    let lines = text.iter().flat_map(|text| text.lines());
+    Hints {
+        folders: lines.filter_map(hint).take(MAX_HINTS).collect(),
+        ..Hints::default()
+    }
 }
 
-#[derive(Default)]
-struct Search {
-    count: u32,
-    found: Option<Member>,
-}
-
-impl Hints {
-    async fn read(topic: &Topic<'_>) -> Self {
-        let found = topic.find(&[NOTE.to_owned()], Reach::Keepers).await.pop();
-        let text = found.and_then(|it| it.youngest).map(|it| it.text);
-        let hint = |line: &str| {
-            let (folder, peer) = line.split_once(' ')?;
-            Some((folder.to_owned(), peer.parse().ok()?))
-        };
-        let lines = text.iter().flat_map(|text| text.lines());
-        Self {
-            folders: lines.filter_map(hint).take(MAX_HINTS).collect(),
-            ..Self::default()
-        }
+/// The hosts with packs of a folder around `url`.
+fn hinted_hosts(hints: &Hints, url: &Url) -> Vec<PeerId> {
+    if hints.folders.is_empty() || hints.misses.load(Ordering::Relaxed) >= MAX_MISSES {
+        return Vec::new();
     }
-
-    /// The hosts with packs of a folder around `url`.
-    fn hosts(&self, url: &Url) -> Vec<PeerId> {
-        if self.folders.is_empty() || self.misses.load(Ordering::Relaxed) >= MAX_MISSES {
-            return Vec::new();
-        }
-        let path = url.path();
-        let around = path.match_indices('/').map(|(at, _)| hash(&path[..=at]));
-        let around: Vec<_> = around.collect();
-        let fitting = self.folders.iter().filter(|it| around.contains(&it.0));
-        fitting.map(|it| it.1).collect()
-    }
+    let path = url.path();
+    let around = path.match_indices('/').map(|(at, _)| hash(&path[..=at]));
+    let around: Vec<_> = around.collect();
+    let fitting = hints.folders.iter().filter(|it| around.contains(&it.0));
+    fitting.map(|it| it.1).collect()
 }
 
 fn hash(folder: &str) -> String {
@@ -150,7 +130,7 @@ pub(super) fn leave_hint(node: &Arc<Operations>, folder: &Url) {
     let leaving = async move {
         let me = node.ask_driver(Command::ClusterView).await.ok()?.me.peer;
         let topic = Topic::of(&node, &bucket_of(&folder)).await;
-        let (own, mut folders) = ((hash(folder.path()), me), Hints::read(&topic).await.folders);
+        let (own, mut folders) = ((hash(folder.path()), me), read_hints(&topic).await.folders);
         // One other host of the same folder stays, in case this one leaves or does not get the packs.
         let mut others = 0;
         folders.retain(|it| {
@@ -175,7 +155,7 @@ async fn hints_of(node: &Arc<Operations>, bucket: Url) -> Option<Arc<Hints>> {
     let (began, search) = node.packs.hints.get(&name).unwrap_or_else(|| {
         let own = Arc::clone(node);
         // The search goes on without its callers, and so finds out which keepers are silent.
-        let search = async move { Hints::read(&Topic::of(&own, &bucket).await).await };
+        let search = async move { read_hints(&Topic::of(&own, &bucket).await).await };
         let search = tokio::spawn(search.boxed()).map(|it| Arc::new(it.unwrap_or_default()));
         let shared = (Instant::now(), search.boxed().shared());
         node.packs.hints.insert(name, shared.clone());
@@ -205,7 +185,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
     let Some(hints) = hints_of(node, bucket.clone()).await else {
         return;
     };
-    let hosts = hints.hosts(&request.url);
+    let hosts = hinted_hosts(&hints, &request.url);
     let max_age = request.max_age;
     let max_age = max_age.unwrap_or_else(|| node.settings.borrow().max_age());
     let is_cached = || {

@@ -2,12 +2,13 @@
 //!
 //! - `listed` remembers what stores have just listed for whom, and `request` turns such entries into a pack's request.
 //! - `reader` gets a pack's files from the source, and `reuse` those that the cluster has.
-//! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that.
+//! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that, by `hints`.
 //! - `digests` finds the packed files whose digests are blocked.
 //! - `for_driver` does such work for the event loop.
 
 mod digests;
 mod for_driver;
+mod hints;
 mod holders;
 mod listed;
 mod reader;
@@ -25,7 +26,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 pub(crate) use self::digests::find_blocked;
-use self::holders::Hints;
+use self::hints::Hints;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
 use self::listed::Listed;
 pub(crate) use self::request::{is_needless, prepare};
