@@ -1,4 +1,4 @@
-"""Copies the objects 0 to COUNT - 1 of a folder into `out` with boto3: `read_folder.py BUCKET FOLDER COUNT [unsigned]`."""
+"""Copies objects 0 to COUNT - 1 of a folder into `out` with boto3: `read_folder.py BUCKET FOLDER COUNT [unsigned]`."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -76,11 +76,7 @@ async function loadOne(id) {
   const { hosts, host_count } = detail;
   const note = (hosts.length < host_count ? `${hosts.length} of ` : "") + count(host_count, "host");
   const files = detail.download.has_files && (await loadFiles(detail.download.id));
-  return [
-    h("section.card", null, downloadWithMap(detail, hosts.length)),
-    table(HOSTS, byName(hosts), { note }),
-    files,
-  ];
+  return [h("section.card", null, downloadWithMap(detail, hosts.length)), table(HOSTS, byName(hosts), { note }), files];
 }
 
 /** @param {string} within */
@@ -92,7 +88,9 @@ async function loadFiles(within) {
 
 /** @param {Api.Run} host */
 function doneFiles({ done_files = 0, wanted_files, is_growing }) {
-  return !!wanted_files && h("small", null, `${number(done_files)} of ${number(wanted_files)}${is_growing ? "+" : ""} files`);
+  return (
+    !!wanted_files && h("small", null, `${number(done_files)} of ${number(wanted_files)}${is_growing ? "+" : ""} files`)
+  );
 }
 
 /** @param {Api.Download} download */
