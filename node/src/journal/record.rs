@@ -85,7 +85,7 @@ pub struct Record {
     pub peers: u32,
     /// What it waits for.
     pub waiting_for: Option<WaitReason>,
-    /// For how long it has made no progress, once that is [`STALLED_AFTER`] or more.
+    /// For how long it has made no progress, once that is [`STALLED_AFTER`](super::STALLED_AFTER) or more.
     pub stalled_for: Option<Duration>,
     /// What it has waited for, and its errors.
     pub(super) waits: Waits,
