@@ -373,9 +373,10 @@ impl Shared {
         match event {
             GetEvent::Done(summary) => return self.end(Ok(GetEvent::Done(summary))),
             GetEvent::Progress(progress) => {
-                // Blocks that the source sent before it asked for a pause may reach the disk after that.
-                if progress.from_peers > 0 || !self.wait_reason.is_paused() {
+                if progress.from_peers > 0 {
                     self.wait_reason.reset_source();
+                } else {
+                    self.wait_reason.note_source_data();
                 }
                 if let Some(tally) = &mut *self.tally() {
                     tally.progress(&progress);
@@ -472,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn late_progress_hides_no_long_pause() {
+    fn earlier_requests_hide_no_long_pause() {
         let url = "http://source.test/f".parse().unwrap();
         for (retry_after_ms, is_kept) in [(300_000, true), (1000, false)] {
             let (sender, download) = Download::channel();
@@ -482,8 +483,12 @@ mod tests {
             };
             let wait = download.wait_reason();
             wait.note_failure(&url, &busy, 5);
+            let pause = wait.source().unwrap().retry;
+            let what = "the answer broke off".to_owned();
+            wait.note_failure(&url, &dfnode_tracker::SourceFailure::Transient { what }, 5);
+            wait.note_source_data();
             sender.send(progress(10, 0..10)).unwrap();
-            assert_eq!(wait.source().unwrap().retry.is_some(), is_kept);
+            assert_eq!(wait.source().unwrap().retry, pause.filter(|_| is_kept));
         }
     }
 

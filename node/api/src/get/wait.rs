@@ -134,8 +134,18 @@ impl WaitReasonCell {
         self.set_source(Some(SourceWait::default()));
     }
 
+    /// Records that the source has sent data.
+    ///
+    /// A pause that it has asked for goes on, because the data belongs to a request that was made before.
+    #[doc(hidden)]
+    pub fn note_source_data(&self) {
+        if !self.is_paused() {
+            self.reset_source();
+        }
+    }
+
     /// Whether the source has asked for a long pause that still lasts.
-    pub(crate) fn is_paused(&self) -> bool {
+    fn is_paused(&self) -> bool {
         let until = self.0.state.lock().paused_until;
         until.is_some_and(|until| Clock::now() < until)
     }
@@ -144,8 +154,6 @@ impl WaitReasonCell {
     #[doc(hidden)]
     pub fn note_failure(&self, url: &Url, failure: &SourceFailure, of: u32) {
         self.0.state.lock().has_final_failure = matches!(failure, SourceFailure::Final { .. });
-        let paused_until = Pause::of(failure).map(|pause| Clock::now() + pause.length);
-        self.0.state.lock().paused_until = paused_until;
         let cause = match failure {
             SourceFailure::Transient { what } => what.clone(),
             SourceFailure::Busy {
@@ -169,6 +177,12 @@ impl WaitReasonCell {
             .lock()
             .past
             .add_error(unix_millis(), cause.clone());
+        if let Some(pause) = Pause::of(failure) {
+            self.0.state.lock().paused_until = Some(Clock::now() + pause.length);
+        } else if self.is_paused() {
+            // The download waits for the pause, whatever becomes of the requests that were under way.
+            return;
+        }
         if let Some((source, _)) = &mut self.0.state.lock().source {
             let failed = source.retry.as_ref().map_or(1, |retry| retry.attempt);
             let attempt = failed.saturating_add(1);

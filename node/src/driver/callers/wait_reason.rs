@@ -96,7 +96,7 @@ impl Callers {
         for (_, caller) in self.callers_of(*task) {
             let (wait, url) = (&caller.wait_reason, &caller.request.url);
             match notice {
-                Notice::Sending(_) => wait.reset_source(),
+                Notice::Sending(_) => wait.note_source_data(),
                 // The failure may be that of another caller's source, and may name it.
                 Notice::Failed(..) if !has_one_source => {}
                 Notice::Failed(_, failure) => wait.note_failure(url, failure, MAX_FAILURES),
