@@ -46,8 +46,9 @@ impl Runs {
             let mean_length = record.length?.checked_div(files.wanted)?;
             let limit = SLOW_RATE.min(mean_length.saturating_mul(SLOW_FILES_PER_SECOND));
             let is_recent = record.end.as_ref().is_none_or(|(end, _)| *end >= since);
-            let from_peers = record.rates[0];
-            (is_recent && rate.saturating_add(from_peers) < limit).then(|| Finding {
+            // Packs arrive in bursts, and between two the store may be answering hundreds of checks.
+            let fastest = rate.saturating_add(record.rates[0]).max(mean_rate(record));
+            (is_recent && fastest < limit).then(|| Finding {
                 amount: rate,
                 since_unix_ms: Some(record.began_unix_ms),
                 download: entry.is_shown.then(|| subject.id.clone()),
@@ -151,16 +152,20 @@ const fn is_left_out(error: &GetError) -> bool {
     )
 }
 
-/// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,
-/// and a download that has reached a rate limit says nothing about what its source can do.
-fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
+/// The rate since the download began, from all origins.
+fn mean_rate(record: &Record) -> u64 {
     let end = record
         .end
         .as_ref()
         .map_or_else(unix_millis, |(end, _)| *end);
     let took = end.saturating_sub(record.began_unix_ms).div_ceil(1000);
-    let overall = Origins::from(record.bytes).total() / took.max(1);
-    let is_near_limit = limit.is_some_and(|limit| overall >= limit / 2);
+    Origins::from(record.bytes).total() / took.max(1)
+}
+
+/// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,
+/// and a download that has reached a rate limit says nothing about what its source can do.
+fn source_rate(record: &Record, limit: Option<u64>) -> Option<u64> {
+    let is_near_limit = limit.is_some_and(|limit| mean_rate(record) >= limit / 2);
     let mut reasons = record.waited().iter().map(|(reason, _)| *reason);
     if is_near_limit || reasons.any(|reason| reason == WaitReason::Limit) {
         return None;
