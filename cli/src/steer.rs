@@ -93,6 +93,7 @@ async fn login_for_tag(rule: &str) -> Option<RegistryLogin> {
 
 /// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.
 async fn block(steer: &Steer, rule: &str, reason: &str) -> Result<Exit, Failure> {
+    share::warn_of_namesakes(steer, &[rule]).await;
     let login = if steer.check_trust().is_ok() {
         login_for_tag(rule).await
     } else {

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use dfnode_base::IMAGE_REGISTRY;
+
 use crate::authorities;
 use crate::engine::{DEFAULT_HOSTS, HOSTS_FILE, MARK};
 use crate::finding::Finding;
@@ -35,6 +37,14 @@ impl HostsDir {
         let default = folders
             .remove(DEFAULT_HOSTS)
             .unwrap_or_else(|| self.root.join(DEFAULT_HOSTS));
+        // Only the node may answer for a shared image. Another mirror would learn its name, and could send any image.
+        let has_others = |file: HostsFile| file.has_other_mirrors(context);
+        if self.instead_of_default.is_some()
+            || HostsFile::load(&context.host, &default).is_ok_and(has_others)
+        {
+            let folder = self.root.join(IMAGE_REGISTRY);
+            folders.entry(IMAGE_REGISTRY.to_owned()).or_insert(folder);
+        }
         for registry in &self.excluded {
             if folders.remove(registry).is_none() && self.instead_of_default.is_none() {
                 let excerpt = "# This registry does not use _default.\n[host]\n".to_owned();
@@ -185,6 +195,8 @@ impl HostsDir {
             format!("the node is not the first mirror in {folder_name}")
         } else if self.instead_of_default.is_some() {
             format!("the node is not a mirror of {registry}")
+        } else if registry == IMAGE_REGISTRY {
+            format!("the other mirrors in _default can answer for the shared images of {registry}")
         } else {
             format!("{registry} has settings of its own, so it does not use _default")
         };

@@ -78,6 +78,12 @@ impl HostsFile {
         !self.mirrors().is_empty()
     }
 
+    /// Whether the engine asks anybody but the node and the registry that an image names.
+    pub(crate) fn has_other_mirrors(&self, context: &Context<'_>) -> bool {
+        let mut all = self.mirrors().into_iter().chain([self.server()]);
+        all.any(|entry| !entry.url.is_empty() && !context.is_node(entry.url))
+    }
+
     fn mirrors(&self) -> Vec<Entry<'_>> {
         mirrors(&self.document)
     }

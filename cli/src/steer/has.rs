@@ -34,6 +34,11 @@ pub(super) async fn command(
         None => None,
     };
     let name = located.map_or(name, String::from);
+    if matches!(target, Target::Image(_))
+        && let Ok(steer) = Steer::of(common).await
+    {
+        super::share::warn_of_namesakes(&steer, &[&name]).await;
+    }
     let (mut login, mut said, mut attempt) = (None, String::new(), 0_u32);
     let mut knows_version = false;
     let reply = loop {

@@ -50,6 +50,7 @@ pub(super) async fn submit<C>(
 where
     WithKey<C>: Operation<Reply = Result<JobView, Error>>,
 {
+    share::warn_of_namesakes(steer, &args.names).await;
     let mut logins = Box::pin(Logins::find(args)).await?;
     steer.check_trust()?;
     let job = loop {

@@ -25,3 +25,6 @@ mod warning;
 
 pub use dfnode_macros::compiled_once;
 pub use warning::{Warning, WarningKind};
+
+/// The registry of shared images. Names under `.invalid` never resolve, so it shadows no other.
+pub const IMAGE_REGISTRY: &str = "dfnode.invalid";

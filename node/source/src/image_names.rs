@@ -2,10 +2,10 @@
 //!
 //! A name keeps only three versions, so each tag is a name of its own. The label of a version is its manifest's digest.
 
+pub use dfnode_base::IMAGE_REGISTRY;
+
 use crate::share::{Label, Name, Target};
 
-/// The registry of shared images. Names under `.invalid` never resolve, so it shadows no other.
-pub const IMAGE_REGISTRY: &str = "dfnode.invalid";
 /// Stands for the tag of an image that is named by its digest. As in engines, a digest makes any tag irrelevant.
 const ANY_TAG: &str = "sha256";
 

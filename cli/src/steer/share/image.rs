@@ -8,8 +8,10 @@ use dfnode_cluster::jobs::JobState;
 use dfnode_cluster::shares::{
     CheckImage, FindShare, IMAGE_REPLICAS, ListShares, Publish, SharedPart,
 };
+use dfnode_content::image::{DOCKER_HUB, ImageName};
 use dfnode_content::share::List;
-use dfnode_source::share::{Address, Name};
+use dfnode_source::image_names::IMAGE_REGISTRY;
+use dfnode_source::share::{Address, Name, Target};
 use dfnode_view::counted;
 
 use super::ENDED;
@@ -57,6 +59,23 @@ pub(super) async fn share(args: &ShareArgs, name: &Name) -> Result<Exit, Failure
         )]);
     }
     Box::pin(report(&steer, args, id, &platforms)).await
+}
+
+/// Warns if the name of an image at Docker Hub is also that of a shared image, whose registry the user may have left out.
+pub(crate) async fn warn_of_namesakes(steer: &Steer, names: &[impl AsRef<str>]) {
+    for name in names.iter().map(AsRef::as_ref) {
+        let parse = |text: &str| text.parse::<ImageName>().ok();
+        let at_hub = parse(name).filter(|it| it.registry() == DOCKER_HUB);
+        let share = parse(&format!("{IMAGE_REGISTRY}/{name}")).and_then(|it| it.share());
+        if let (Some(at_hub), Some(Ok(Target::Name(share)))) = (at_hub, share)
+            && let Ok(versions) = steer.call(FindShare::Known(share)).await
+            && !versions.is_empty()
+        {
+            print::warnings([format!(
+                "{name} means {at_hub}; write {IMAGE_REGISTRY}/{name} for the shared image"
+            )]);
+        }
+    }
 }
 
 fn join<'a>(platforms: impl IntoIterator<Item = &'a String>) -> String {

@@ -21,6 +21,7 @@ use dfnode_content::Selection;
 use dfnode_content::share::Tree;
 use dfnode_source::share::{Address, Key, Name};
 
+pub(super) use self::image::warn_of_namesakes;
 use self::sharer::{Sharer, unreadable};
 use super::format::{table_or, time};
 use super::{owner_key, progress};

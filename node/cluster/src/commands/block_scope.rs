@@ -169,7 +169,7 @@ impl Scope {
         }
         notes.push(match &self.target {
             Some(Target::Image(_)) => "a container engine can still run the image if it already has a copy or falls back to the registry; delete the image from the engines and the registry too. Its layers are not blocked, because other images may use them",
-            Some(Target::Share(url)) if shown(url.as_str()) != url.as_str() => "the hosts remove the image, so share it again if you unblock it. A container engine can still run a copy that it already has",
+            Some(Target::Share(url)) if shown(url.as_str()) != url.as_str() => "a container engine can still run a copy that it already has",
             Some(Target::Share(_)) => "dfnode cannot remove the shared original, or the copies that users have downloaded",
             None if !is_host => "the content can still be downloaded if the download does not show this digest, or if a container engine falls back to the registry. dfnode does not delete the copies that users and engines already have",
             Some(_) | None => "clients and container engines can still reach the source directly, through a tunnel or by another name. dfnode does not delete the copies that they already have",

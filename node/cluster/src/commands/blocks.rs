@@ -1,13 +1,16 @@
 //! Blocks: content that every node removes and refuses.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::is_same_rule;
+use dfnode_base::ambient::unix_millis;
 use dfnode_content::Target;
 use dfnode_content::image::{ImageReader, RegistryLogin};
 use dfnode_node::ops::HostReply;
 use dfnode_record::{Entry, MAX_VALUE_BYTES};
+use dfnode_source::image_names::shown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -19,6 +22,7 @@ use super::report::{self, HostRemoval, ObeyEntry};
 use crate::actor::Actor;
 use crate::entries::block::{self, Block, MAX_ALSO, blocks, check_name, key_of};
 use crate::entries::job::bytes_of;
+use crate::entries::share::{Share, check_blocks, in_effect};
 use crate::entries::{draft, owner};
 use crate::error::{Error, printable};
 use crate::record::blocks::update_policy;
@@ -134,6 +138,7 @@ pub(super) async fn make(
     {
         widen(&mut block, vec![Scope::of(&full.key())?.rule]);
     }
+    let images = unblocked_images(&record);
     let (entry, mut replies) = write(&record, &actor, &block).await?;
     let has_login = request.login.is_some();
     let mut current = Box::pin(ask_registry(&record, &actor, &scope, request.login)).await;
@@ -175,11 +180,35 @@ pub(super) async fn make(
             report::lines(&report),
             Vec::from_iter(hint),
             Vec::from_iter(volume_hint(&report)),
+            removed_images(&record, &images),
             scope.notes(&block.also),
         ]
         .concat(),
         report,
     })
+}
+
+/// The versions of shared images that no block covers.
+fn unblocked_images(record: &RecordStore) -> Vec<Share> {
+    let (policy, entries) = (record.cx.node.hooks().policy(), record.lock());
+    let shares = in_effect(&entries, unix_millis())
+        .into_iter()
+        .map(|it| it.1);
+    let is_served = |share: &Share| share.is_image() && check_blocks(policy, share).is_ok();
+    shares.filter(is_served).collect()
+}
+
+/// A line for each of `images` that is blocked by now. The cluster may have had its only copies.
+fn removed_images(record: &RecordStore, images: &[Share]) -> Vec<String> {
+    let policy = record.cx.node.hooks().policy();
+    let blocked = images.iter().filter(|it| check_blocks(policy, it).is_err());
+    let names = blocked.filter_map(|it| Some(shown(it.name.as_ref()?.url().as_str())));
+    let line = |name| format!("the hosts remove {name}, so share it again if you unblock it");
+    names
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .map(line)
+        .collect()
 }
 
 /// The digests that a tag has at its registry. An engine that is refused the tag comes back with those.

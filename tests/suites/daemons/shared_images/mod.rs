@@ -128,7 +128,12 @@ fn a_block_takes_the_name_or_the_digest() {
     let [a, b] = cluster.each();
     let digests = ["1", "2", "3"]
         .map(|tag| Archive::of(&[b"base", tag.as_bytes()]).share(a, &format!("team/app:{tag}")));
-    a.ok(&["block", IMAGE]);
+    for (rule, tag) in [(IMAGE, 1), (&digests[1], 2)] {
+        let said = a.ok(&["block", rule]);
+        let removed = format!("the hosts remove {REPOSITORY}:{tag}, so share it again");
+        assert!(said.contains(&removed), "{said}");
+        assert_eq!(said.matches("the hosts remove").count(), 1, "{said}");
+    }
     a.ok(&["block", &format!("{REPOSITORY}@{}", digests[1])]);
     assert!(a.ok(&["block"]).contains(IMAGE));
     for node in [a, b] {
@@ -148,6 +153,21 @@ fn a_block_takes_the_name_or_the_digest() {
     a.ok(&["unblock", IMAGE]);
     Archive::of(&[b"base", b"1"]).share(a, IMAGE);
     assert_eq!(top_layer(b, "1").unwrap(), b"1");
+}
+
+#[test]
+fn a_name_without_its_registry_gets_a_warning() {
+    let cluster = Cluster::start(&[""]);
+    let [a] = cluster.each();
+    Archive::of(&[b"layer"]).share(a, IMAGE);
+    for command in ["has", "pin", "block"] {
+        for (name, is_shared) in [("team/app:1", true), ("team/app:2", false)] {
+            let said = a.run(&[command, name]).stderr;
+            let advice = format!("write dfnode.invalid/{name} for the shared image");
+            assert_eq!(said.contains(&advice), is_shared, "{command}: {said}");
+        }
+    }
+    assert_eq!(top_layer(a, "1").unwrap(), b"layer");
 }
 
 #[test]
