@@ -30,6 +30,7 @@ mod node;
 mod observer;
 pub mod ops;
 mod packs;
+mod pieces;
 mod proofs;
 mod removals;
 mod replica;

@@ -12,6 +12,7 @@ use crate::ids::TaskId;
 use crate::inventory::Churn;
 use crate::ledger::Verify;
 use crate::message::Message;
+use crate::outliers::Outliers;
 use crate::output::{BlameReason, Output};
 use crate::priority::Priorities;
 use crate::races::Races;
@@ -64,6 +65,7 @@ pub(crate) struct Context<'a> {
     pub(crate) small_files: &'a mut SmallFiles,
     pub(crate) races: &'a mut Races,
     pub(crate) responses: &'a mut Responses,
+    pub(crate) outliers: &'a mut Outliers,
     pub(crate) detours: &'a mut Detours,
     pub(crate) starts: &'a mut Starts,
     pub(crate) announced: &'a mut Announced,

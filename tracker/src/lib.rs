@@ -25,6 +25,7 @@ mod ledger;
 mod local;
 mod message;
 mod meta;
+mod outliers;
 mod output;
 #[doc(hidden)]
 pub mod packed;

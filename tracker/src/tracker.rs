@@ -12,6 +12,14 @@ use crate::task::DownloadRequest;
 pub trait Tracker {
     /// Registers a local caller for a task. Its events are emitted as [`crate::Output::Task`].
     fn register(&mut self, now: Now, task: TaskId, wish: DownloadRequest);
+    /// Like [`register`](Self::register), for a caller that has waited since `came`, so that a confirmation from that time
+    /// is recent enough. If the caller has [seen](DownloadRequest::seen) a version, it asked the source no earlier than that.
+    ///
+    /// The default treats the caller as new.
+    fn register_waiting(&mut self, now: Now, task: TaskId, wish: DownloadRequest, came: Now) {
+        let _ = came;
+        self.register(now, task, wish);
+    }
     /// Tells which block of which piece to pull next, and from which peer.
     ///
     /// It is the block that the tracker would request if that peer offered an upload now. The answer reserves nothing and

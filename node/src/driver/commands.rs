@@ -23,6 +23,7 @@ use super::{DownloadJob, Driver, compat};
 use crate::Warning;
 use crate::adoption::Adoption;
 use crate::checkup::ClusterView;
+use crate::pieces::Pieces;
 use crate::replica::Replica;
 use crate::sparse::Supply;
 use crate::unpacker::Unpacked;
@@ -55,6 +56,8 @@ pub(crate) enum Command {
         usize,
         oneshot::Sender<Vec<Confidential<TaskView>>>,
     ),
+    /// Describe a task's pieces from this one on.
+    Pieces(TaskId, u32, oneshot::Sender<Option<Confidential<Pieces>>>),
     /// Describe the cluster for a checkup.
     ClusterView(oneshot::Sender<ClusterView>),
     /// Return the transport, for a request to one member.
@@ -137,6 +140,9 @@ impl Driver {
             Command::NewestTasks(who, count, reply) => {
                 let newest = self.tasks.newest(&self.machines, who, count);
                 drop(reply.send(views.task_views(newest)));
+            }
+            Command::Pieces(task, first, reply) => {
+                drop(reply.send(self.tasks.pieces(now, &mut self.machines, task, first)));
             }
             Command::ClusterView(reply) => drop(reply.send(self.mesh.cluster_view(now))),
             Command::Transport(reply) => drop(reply.send(self.context.transport.clone())),

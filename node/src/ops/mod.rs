@@ -126,6 +126,8 @@ crate::operations! {
         "peers-page",   View, pages::peers,     GET "/api/v1/peers";
         /// The node's public tasks.
         "tasks-page",   View, pages::tasks,     GET "/api/v1/tasks";
+        /// The pieces of a public task, where they came from, and which the node would take next.
+        "pieces-page",  View, pages::pieces,    GET "/api/v1/pieces";
     }
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dfnode_api::get::PeerView;
 use dfnode_http::Body;
 use dfnode_http::host_dns::lacks_cluster_dns;
+use dfnode_tracker::TaskId;
 use http_body_util::{BodyExt as _, Full};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Response, StatusCode, Uri};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use url::form_urlencoded;
 
+use crate::driver::Command;
 use crate::ops::Principal::Viewer;
 use crate::ops::row::Row;
 use crate::ops::{ListPeers, ListTasks, ListWarnings, Operations, ShowStatus};
@@ -123,13 +125,31 @@ pub(crate) async fn peers(node: Arc<Operations>, _: Uri) -> Answer {
 
 /// Lists all visible tasks, or with `newest=COUNT` the most recently used ones.
 pub(crate) async fn tasks(node: Arc<Operations>, uri: Uri) -> Answer {
-    let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-    let newest = query.find(|(name, _)| name == "newest");
-    let Ok(newest) = newest.map(|(_, count)| count.parse()).transpose() else {
+    let Ok(newest) = parameter(&uri, "newest").map(|it| it.parse()).transpose() else {
         let advice = "`newest` is a number of tasks, as in `/api/v1/tasks?newest=100`";
         return line(StatusCode::BAD_REQUEST, advice);
     };
     json(&json::tasks(&node.view(Viewer, ListTasks { newest }).await))
+}
+
+/// Describes the pieces of `task=ID`, from number `first` on.
+pub(crate) async fn pieces(node: Arc<Operations>, uri: Uri) -> Answer {
+    let task = parameter(&uri, "task").and_then(|it| blake3::Hash::from_hex(it).ok());
+    let first = parameter(&uri, "first").map_or(Ok(0), |it| it.parse());
+    let (Some(task), Ok(first)) = (task, first) else {
+        let advice = "write `/api/v1/pieces?task=ID` with an id from `/api/v1/tasks`, and `&first=NUMBER` for later pieces";
+        return line(StatusCode::BAD_REQUEST, advice);
+    };
+    let command = |reply| Command::Pieces(TaskId::from_bytes(task.into()), first, reply);
+    let found = node.ask_driver(command).await.ok().flatten();
+    let missing = "this host has no public task with that id and a known length";
+    let shown = found.and_then(|it| it.give_to(Viewer));
+    shown.map_or_else(|| line(StatusCode::NOT_FOUND, missing), |it| json(&it))
+}
+
+fn parameter(uri: &Uri, name: &str) -> Option<String> {
+    let mut query = form_urlencoded::parse(uri.query()?.as_bytes());
+    Some(query.find(|it| it.0 == name)?.1.into_owned())
 }
 
 fn json(value: &impl Serialize) -> Answer {

@@ -105,6 +105,23 @@ async fn the_page_hides_what_was_read_with_credentials() {
     assert!(tasks.contains("/public"), "{tasks}");
     let newest = ask(addr, "/api/v1/tasks?newest=1", "localhost").await;
     assert!(newest.contains("/public"), "{newest}");
+    for task in cluster.node(0).tasks().await {
+        let pieces = ask(
+            addr,
+            &format!("/api/v1/pieces?task={}", task.task),
+            "localhost",
+        )
+        .await;
+        let status = if task.url.ends_with("/public") {
+            200
+        } else {
+            404
+        };
+        assert!(
+            pieces.starts_with(&format!("HTTP/1.1 {status}")),
+            "{pieces}"
+        );
+    }
     let refused = ask(addr, "/api/v1/tasks?newest=all", "localhost").await;
     assert!(refused.starts_with("HTTP/1.1 400"), "{refused}");
     for path in [
@@ -116,6 +133,44 @@ async fn the_page_hides_what_was_read_with_credentials() {
     ] {
         let answer = ask(addr, path, "localhost").await;
         assert!(!answer.contains("/secret"), "{path}: {answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_says_where_each_piece_came_from() {
+    const PIECE: usize = 4 << 20;
+    let file = noise(PIECE + 1000, 63);
+    let origin = Origin::start(&[("/file", Resource::file(&file))]).await;
+    let cluster = Cluster::start_with(2, |_, config| {
+        config.status = Some("127.0.0.1:0".parse().unwrap());
+    })
+    .await;
+    let reader = cluster.node(0).status().await.peer;
+    for node in 0..2 {
+        let request = GetRequest::new(origin.url("/file"));
+        get(&cluster.node(node), request).await.unwrap();
+        let addr = cluster.node(node).status().await.status.unwrap();
+        let task = cluster.node(node).tasks().await[0].task;
+        let ask = async |query: &str| {
+            let path = format!("/api/v1/pieces?task={task}{query}");
+            ask(addr, &path, "localhost").await
+        };
+        let piece = |number: usize, length: usize| {
+            let (from_source, from_peers) = match node {
+                0 => (length, serde_json::json!({})),
+                _ => (0, serde_json::json!({&reader: length})),
+            };
+            serde_json::json!({"piece": number, "length": length, "done": length, "from_source": from_source, "from_peers": from_peers})
+        };
+        let all = [piece(0, PIECE), piece(1, 1000)];
+        for (query, pieces) in [("", &all[..]), ("&first=1", &all[1..]), ("&first=9", &[])] {
+            let response = ask(query).await;
+            let shown: serde_json::Value =
+                serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+            let expected = serde_json::json!({"count": 2, "pieces": pieces, "next": null});
+            assert_eq!(shown, expected);
+        }
+        assert!(ask("&first=x").await.starts_with("HTTP/1.1 400"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::{LocalTracker, context};
+use super::{LocalTracker, MAX_TASKS, context};
 use crate::ids::TaskId;
 use crate::output::{BlameReason, Verdict};
 use crate::task::{DownloadRequest, Task};
@@ -10,14 +10,30 @@ use crate::tracker::{PiecePull, PieceReport, Tracker};
 
 impl Tracker for LocalTracker {
     fn register(&mut self, now: Now, id: TaskId, wish: DownloadRequest) {
-        self.register_since(now, id, wish, now);
+        self.register_waiting(now, id, wish, now);
+    }
+
+    fn register_waiting(&mut self, now: Now, id: TaskId, wish: DownloadRequest, came: Now) {
+        if self.tasks.len() >= MAX_TASKS && !self.tasks.contains(&id) {
+            self.tasks.times_full += 1;
+            if let Some(idle) = self.tasks.idle() {
+                self.tasks.remove(&idle);
+                self.slots.forget(&idle);
+            }
+        }
+        let task = self.tasks.get_or_create(now, id);
+        let mut cx = context!(self, now);
+        task.register(&mut cx, wish, came);
+        self.settle(now);
     }
 
     fn pull_piece(&mut self, now: Now, id: &TaskId) -> Option<PiecePull> {
-        self.tasks
-            .get_open(id)?
-            .session
-            .next_pull(&mut context!(self, now))
+        // An idle task has nothing to pull, and stays compact.
+        self.tasks.get_open(id)?;
+        let mut cx = context!(self, now);
+        let next = self.tasks.get_mut(id)?.session.next_pull(&mut cx);
+        self.settle(now);
+        next
     }
 
     fn report_piece(&mut self, now: Now, report: PieceReport) -> Verdict {

@@ -40,6 +40,7 @@ use crate::inventory::{Churn, Index, Outbox, Rounds};
 use crate::ledger::Verify;
 use crate::message::{Message, SignedBatch};
 use crate::meta::Meta;
+use crate::outliers::Outliers;
 use crate::output::{BlameReason, Output};
 use crate::priority::Priorities;
 use crate::races::Races;
@@ -134,6 +135,7 @@ pub struct LocalTracker {
     small_files: SmallFiles,
     races: Races,
     responses: Responses,
+    outliers: Outliers,
     detours: Detours,
     starts: Starts,
     announced: Announced,
@@ -164,6 +166,7 @@ macro_rules! context {
             small_files: &mut $self.small_files,
             races: &mut $self.races,
             responses: &mut $self.responses,
+            outliers: &mut $self.outliers,
             detours: &mut $self.detours,
             starts: &mut $self.starts,
             announced: &mut $self.announced,
@@ -206,6 +209,7 @@ impl LocalTracker {
             small_files: SmallFiles::default(),
             races: Races::default(),
             responses: Responses::default(),
+            outliers: Outliers::default(),
             detours: Detours::default(),
             starts: Starts::default(),
             announced: Announced::default(),
@@ -257,6 +261,7 @@ impl LocalTracker {
             MemberChange::Down(peer) => {
                 self.view.down(peer);
                 self.responses.forget(peer);
+                self.outliers.forget(peer);
                 self.note_departure(now, peer);
                 let mut cx = context!(self, now);
                 self.coordinators.handle_down(&mut cx, peer);
@@ -286,20 +291,9 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    /// Like [`Tracker::register`](crate::Tracker::register), for a caller that came at `came`. If the caller has [seen](DownloadRequest::seen) a
-    /// version, it asked the source no earlier than that.
+    /// The same as [`Tracker::register_waiting`](crate::Tracker::register_waiting).
     pub fn register_since(&mut self, now: Now, id: TaskId, wish: DownloadRequest, came: Now) {
-        if self.tasks.len() >= MAX_TASKS && !self.tasks.contains(&id) {
-            self.tasks.times_full += 1;
-            if let Some(idle) = self.tasks.idle() {
-                self.tasks.remove(&idle);
-                self.slots.forget(&idle);
-            }
-        }
-        let task = self.tasks.get_or_create(now, id);
-        let mut cx = context!(self, now);
-        task.register(&mut cx, wish, came);
-        self.settle(now);
+        crate::Tracker::register_waiting(self, now, id, wish, came);
     }
 
     /// Restores a task from the store at startup.

@@ -59,18 +59,13 @@ impl Session {
             cx.send(from, decline(DeclineReason::Nothing));
             return;
         }
-        let full = !known.takes_requests()
-            || self.free_slots(cx) == 0
-            || self.crowds_out_faster(cx, &from);
-        if full || (self.is_far(&from) && self.downloads_across() == 0) {
+        if self.free_slots(cx) == 0 || (self.is_far(&from) && self.downloads_across() == 0) {
             cx.send(from, decline(DeclineReason::Full));
             return;
         }
-        self.note_front(cx);
-        let picked = self.pick(cx, &from, &offer.suggest);
-        let Some(first) = picked.filter(|block| self.ledger.knows(*block)) else {
-            cx.send(from, decline(DeclineReason::Nothing));
-            return;
+        let first = match self.choose(cx, &from, &offer.suggest) {
+            Ok(block) => block,
+            Err(reason) => return cx.send(from, decline(reason)),
         };
         // A run would hold its slot for long under a rate limit.
         let most = if self.download_limit().is_some() || self.sharing >= MAX_SHARING {
@@ -180,6 +175,7 @@ impl Session {
                 Verdict::Useless
             };
         }
+        cx.outliers.forget(&from);
         if let Some(asked) = asked {
             let took = cx.now.saturating_since(asked.since);
             self.distance.note_block(took);
@@ -342,7 +338,9 @@ impl Session {
             .collect();
         let holders: BTreeSet<PeerId> = overdue.iter().map(|(_, from)| *from).collect();
         for (block, from) in overdue {
-            self.remove_request(cx, &from, block);
+            if let Some(request) = self.remove_request(cx, &from, block) {
+                cx.outliers.note_failure(cx.now, from, request.since);
+            }
             cx.out.push_back(Output::StopReceive {
                 from,
                 task: self.task,

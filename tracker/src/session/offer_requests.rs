@@ -112,9 +112,9 @@ impl Session {
         let mut owed: Vec<PeerId> = self
             .peers
             .iter()
-            .filter(|(_, peer)| peer.owed_room && peer.is_partner() && peer.takes_requests())
+            .filter(|(_, peer)| peer.owed_room && peer.is_partner())
             .map(|(id, _)| *id)
-            .filter(|id| !self.crowds_out_faster(cx, id))
+            .filter(|id| self.may_ask(cx, id))
             .collect();
         let mut recipients = Vec::new();
         while recipients.len() < slots

@@ -7,10 +7,12 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::concurrency::MANY_PARTNERS;
 use super::counts::RARE;
+use super::neighbour::Neighbour;
 use super::{Session, front_due};
 use crate::blocks::BlockSet;
 use crate::context::Context;
 use crate::ids::BlockIndex;
+use crate::message::DeclineReason;
 use crate::tracker::PiecePull;
 
 /// A block in flight for this multiple of the average transfer time is also requested from a second neighbour.
@@ -36,33 +38,72 @@ impl Session {
     }
 
     /// The next block from the neighbour that has one, and the fewest requests. This zone comes first.
-    pub(crate) fn next_pull(&self, cx: &mut Context<'_>) -> Option<PiecePull> {
+    pub(crate) fn next_pull(&mut self, cx: &mut Context<'_>) -> Option<PiecePull> {
         let meta = self.meta.as_ref().filter(|_| self.wants)?;
-        let peers = self.peers.iter();
-        let mut peers: Vec<_> = peers
-            .filter(|(_, it)| it.is_partner() && it.takes_requests())
+        let (version, layout) = (meta.version, meta.layout);
+        let partners = self.peers.iter().filter(|(_, it)| it.is_partner());
+        let mut ranked: Vec<_> = partners
+            .map(|(peer, it)| (it.far, it.inbound, it.block_time, *peer))
             .collect();
-        peers.sort_by_key(|(_, it)| (it.far, it.inbound, it.block_time));
-        peers.into_iter().find_map(|(from, _)| {
-            let block = self
-                .pick(cx, from, &[])
-                .filter(|block| self.ledger.knows(*block))?;
+        ranked.sort_unstable();
+        ranked.into_iter().find_map(|(.., from)| {
+            let block = self.choose(cx, &from, &[]).ok()?;
             Some(PiecePull {
-                from: *from,
-                version: meta.version,
-                piece: meta.layout.piece_of(block),
+                from,
+                version,
+                piece: layout.piece_of(block),
                 block,
-                range: meta.layout.range_of(block),
+                range: layout.range_of(block),
             })
         })
     }
 
-    /// Chooses the block to request from `from`.
+    /// Decides what to request from `from` with a free slot, both for its offer and for [`Self::next_pull`].
+    pub(super) fn choose(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &PeerId,
+        suggested: &[BlockIndex],
+    ) -> Result<BlockIndex, DeclineReason> {
+        if !self.may_ask(cx, from) {
+            return Err(DeclineReason::Full);
+        }
+        self.note_front(cx);
+        let picked = self.pick(cx, from, suggested);
+        let known = picked.filter(|block| self.ledger.knows(*block));
+        known.ok_or(DeclineReason::Nothing)
+    }
+
+    /// Whether a free slot may go to `holder`, and is not better left to another neighbour.
+    pub(super) fn may_ask(&self, cx: &Context<'_>, holder: &PeerId) -> bool {
+        self.peers
+            .get(holder)
+            .is_some_and(Neighbour::takes_requests)
+            && !self.crowds_out_faster(cx, holder)
+            && !self.avoids(cx, holder)
+    }
+
+    /// Whether `holder` is an [outlier](crate::outliers), and a neighbour that is no farther away has wanted blocks too.
+    fn avoids(&self, cx: &Context<'_>, holder: &PeerId) -> bool {
+        cx.outliers.contains(cx.now, holder)
+            && self.peers.iter().any(|(id, other)| {
+                let mut wanted = other
+                    .have
+                    .iter_matching([self.ledger.known()], self.not_to_ask(id));
+                other.is_partner()
+                    && !other.has_stalled
+                    && (!other.far || self.is_far(holder))
+                    && !cx.outliers.contains(cx.now, id)
+                    && wanted.next().is_some()
+            })
+    }
+
+    /// The most useful block that `from` has.
     ///
     /// Urgent blocks come first, and the first missing block if it is overdue. Rare blocks come next, so that they survive the loss of
     /// their holders, unless both nodes [trade in order](Self::trades_in_order). Then comes the lowest block, so that
     /// callers can stream. If no other block is left, a slow request to another neighbour is hedged.
-    pub(super) fn pick(
+    fn pick(
         &self,
         cx: &mut Context<'_>,
         from: &PeerId,

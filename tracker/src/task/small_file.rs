@@ -100,6 +100,7 @@ impl Task {
         let is_far = cx.view.is_far(&holder);
         // Only a supplier brings the file into this zone for all.
         let is_usable = may_support(cx, &holder) && (!is_far || peers.get(1) == Some(named));
+        let is_usable = is_usable && !(cx.outliers.contains(cx.now, &holder) && peers.len() > 1);
         let is_first_try = !self.has_asked_for_file && session.neighbour_count() == 0;
         if !wants_all || !is_usable || !is_first_try || session.limit.is_some() {
             return None;
@@ -169,6 +170,9 @@ impl Task {
         }
         let longest = cx.stretch().timeout(MAX_FILE_WAIT) + cx.stretch_for(&holder).slack();
         let is_late = now - request.began >= longest;
+        if is_late {
+            cx.outliers.note_failure(now, holder, request.began);
+        }
         // A supplier's uploads fill its queue, so a late host check alone is not worth a session.
         let has_paused = standing == Standing::Paused
             && now - request.confirmed >= cx.stretch().timeout(PAUSED_AFTER);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_api::access::CallerId;
 use dfnode_api::get::{ContentName, GetRequest, NO_VALIDATOR, SourcePolicy};
 use dfnode_gossip::Now;
-use dfnode_tracker::{DownloadRequest, Part, TaskId, VersionId};
+use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId};
 use tokio::time::Instant;
 
 use super::{Callers, Waiting};
@@ -43,7 +43,7 @@ impl Callers {
         };
         machines
             .tracker
-            .register_since(now, task, download, waiting.came);
+            .register_waiting(now, task, download, waiting.came);
     }
 
     /// Registers again the callers of a task that the tracker has forgotten.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{LocalTracker, wire};
+use dfnode_tracker::{BlameReason, LocalTracker, Tracker, wire};
 use dfnode_transport::{Close, PacketKind};
 use tracing::{debug, trace};
 
@@ -71,18 +71,29 @@ impl Mesh {
             Ok(Some(message)) => {
                 trace!(peer = %from.short(), ?message, "message");
                 if let Err(violation) = tracker.handle_message(now, from, message) {
-                    self.note_violation(from, &violation);
-                    self.context.transport.close(&from, Close::Violation);
+                    self.close_for_violation(now, tracker, from, &violation);
                 }
             }
             Ok(None) => match wire::decode_file_message(bytes) {
                 Ok(Some(message)) => tracker.handle_file_message(now, from, message),
                 Ok(None) | Err(_) => handle_other_kind(now, tracker, from, bytes, true),
             },
-            Err(error) => {
-                self.note_violation(from, &error);
-                self.context.transport.close(&from, Close::Violation);
-            }
+            Err(error) => self.close_for_violation(now, tracker, from, &error),
+        }
+    }
+
+    /// Closes the link on which `peer` has broken the protocol. If it does so again and again, the tracker isolates it.
+    fn close_for_violation(
+        &mut self,
+        now: Now,
+        tracker: &mut impl Tracker,
+        peer: PeerId,
+        violation: &dyn std::fmt::Display,
+    ) {
+        self.note_violation(peer, violation);
+        self.context.transport.close(&peer, Close::Violation);
+        if self.violations.add(now, peer) {
+            tracker.report_error(now, peer, BlameReason::Violation);
         }
     }
 

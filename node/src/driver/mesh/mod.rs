@@ -10,6 +10,7 @@ mod messages;
 mod own_address;
 mod syncs;
 mod twins;
+mod violations;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -28,6 +29,7 @@ use self::departures::Departures;
 pub(crate) use self::joining::Joining;
 use self::links::Links;
 use self::own_address::OwnAddress;
+use self::violations::Violations;
 use super::stats::{EVENTS_HEARD, EVENTS_PUBLISHED, event_label};
 use crate::Warning;
 use crate::checkup::ClusterView;
@@ -81,6 +83,7 @@ pub(super) struct Mesh {
     own_address: OwnAddress,
     address_checks: AddressChecks,
     rivals: Rivals,
+    violations: Violations,
     departures: Departures,
 }
 
@@ -116,6 +119,7 @@ impl Mesh {
             syncs: Syncs::default(),
             address_checks: AddressChecks::default(),
             rivals: Rivals::default(),
+            violations: Violations::default(),
             departures: Departures::default(),
         };
         mesh.watch_for_twins();

@@ -1,19 +1,19 @@
 //! One task's version, file and completion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dfnode_api::get::Fetch;
 use dfnode_api::names::TaskUrl;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
-use dfnode_gossip::PeerId;
 use dfnode_store::Pin;
 use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::bases::ChosenBase;
+use super::pieces::Suppliers;
 use super::same_kind;
 use super::state::TaskState;
 use crate::driver::windows::OpenWindow;
@@ -43,7 +43,7 @@ pub(super) struct Entry {
     /// The computed digests, while the tracker investigates a mismatch.
     pub(super) disputed: Option<Vec<Digest>>,
     pub(super) limiter: Limiter,
-    pub(super) suppliers: BTreeSet<PeerId>,
+    pub(super) suppliers: Suppliers,
     /// The earlier version against which peers send deltas.
     pub(super) base: Option<Box<ChosenBase>>,
     /// Bytes that compression kept off the wire, in both directions.
@@ -90,7 +90,7 @@ impl Entry {
             early_hash: None,
             disputed: None,
             limiter: Limiter::of(limit),
-            suppliers: BTreeSet::new(),
+            suppliers: Suppliers::default(),
             base: None,
             compression_saved: 0,
             last_used_unix_ms: unix_millis(),
@@ -163,7 +163,7 @@ impl Entry {
         self.early_hash = None;
         self.disputed = None;
         self.base = None;
-        self.suppliers.clear();
+        self.suppliers = Suppliers::default();
         self.state.send_modify(|state| {
             state.attempt += 1;
             state.ready = None;

@@ -275,14 +275,21 @@ impl Tasks {
             return;
         };
         let length = bytes.len() as u64;
+        let is_new_peer = entry.suppliers.add(block, sender);
+        debug!(
+            task = %task.short(),
+            piece = entry.meta.as_ref().map(|meta| meta.layout.piece_of(block).0),
+            %block,
+            from = sender.map_or_else(|| "the source".to_owned(), |peer| self.context.host(&peer)),
+            "a block has arrived"
+        );
         if let Some(peer) = sender {
             self.context.stats.from_peers.add(length);
             self.context
                 .traces
                 .note(now, task, Flow::From(peer), length);
             // What a job has brought must wait for its first use.
-            if entry.suppliers.insert(peer) && !entry.requests.values().any(|it| it.is_background())
-            {
+            if is_new_peer && !entry.requests.values().any(|it| it.is_background()) {
                 self.context.store.note_copied(task);
             }
         } else if let Some(meta) = &entry.meta {
@@ -291,7 +298,7 @@ impl Tasks {
                 self.context.store.make_regular(task);
             }
         }
-        let peers = u32::try_from(entry.suppliers.len()).unwrap_or(u32::MAX);
+        let peers = u32::try_from(entry.suppliers.count_peers()).unwrap_or(u32::MAX);
         entry.state.send_if_modified(|state| {
             match sender {
                 Some(_) => state.from_peers += length,

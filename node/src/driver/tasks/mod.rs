@@ -9,6 +9,7 @@ mod entry;
 mod failures;
 mod files;
 mod packed;
+mod pieces;
 mod removal;
 mod state;
 mod streaming;

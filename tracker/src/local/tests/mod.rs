@@ -18,6 +18,7 @@ mod large_cluster;
 mod leases;
 mod losses;
 mod offers;
+mod outliers;
 mod packing;
 mod parts;
 mod pauses;
