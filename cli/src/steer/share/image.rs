@@ -128,7 +128,7 @@ async fn report(
     let mut share = view().await?;
     if !steer.is_json {
         print::note(format!(
-            "shared {} for {platforms} until {}; every user on every host of the cluster can pull it",
+            "shared {} for {platforms} until {}; every user on every host of the cluster can read it",
             size(share.pin.bytes),
             time(share.expires_unix_ms)
         ));

@@ -33,7 +33,10 @@ impl Scope {
                     && image.digest().is_none()
                     && !text.contains("://") =>
             {
-                let all = image.url().and_then(|it| it.join("..").ok());
+                let all = match &target {
+                    Some(Target::Share(url)) => url.join(".").ok(),
+                    Some(_) | None => image.url().and_then(|it| it.join("..").ok()),
+                };
                 let all = all.map(String::from).unwrap_or_default();
                 Err(format!(
                     "write {image} for that tag, {all} for all tags, or https://{text} for a file"

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::policy::is_same_rule;
+use dfnode_api::policy::{block_rule, is_same_rule};
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::Target;
 use dfnode_content::image::{ImageReader, RegistryLogin};
@@ -139,6 +139,18 @@ pub(super) async fn make(
         widen(&mut block, vec![Scope::of(&full.key())?.rule]);
     }
     let images = unblocked_images(&record);
+    // A host with 0.5.0 does not know that an image's label is a digest.
+    let is_meant = |it: &&Share| {
+        it.label
+            .as_ref()
+            .is_some_and(|it| it.digest() == scope.rule)
+    };
+    let versions = images
+        .iter()
+        .filter(is_meant)
+        .filter_map(Share::labelled_url);
+    let versions = versions.filter_map(|url| block_rule(url.as_str()).ok());
+    widen(&mut block, versions.collect());
     let (entry, mut replies) = write(&record, &actor, &block).await?;
     let has_login = request.login.is_some();
     let mut current = Box::pin(ask_registry(&record, &actor, &scope, request.login)).await;

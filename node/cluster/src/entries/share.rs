@@ -142,7 +142,7 @@ impl Share {
         }
     }
 
-    fn labelled_url(&self) -> Option<Url> {
+    pub(crate) fn labelled_url(&self) -> Option<Url> {
         Some(self.name.as_ref()?.url_with(Some(self.label.as_ref()?)))
     }
 

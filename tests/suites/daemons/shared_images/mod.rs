@@ -156,6 +156,27 @@ fn a_block_takes_the_name_or_the_digest() {
 }
 
 #[test]
+fn the_advised_block_of_all_tags_removes_them() {
+    let cluster = Cluster::start(&[""]);
+    let [a] = cluster.each();
+    for name in [IMAGE, "team/app:2", "team/apple:1"] {
+        Archive::of(&[name.as_bytes()]).share(a, name);
+    }
+    let (all, advice) = (
+        "dfnode://dfnode.invalid/team/app/",
+        a.run(&["block", REPOSITORY]),
+    );
+    assert!(
+        advice.stderr.contains(&format!("{all} for all tags")),
+        "{advice:#?}"
+    );
+    let said = a.ok(&["block", all]);
+    assert_eq!(said.matches("the hosts remove").count(), 2, "{said}");
+    assert_eq!(top_layer(a, "2"), Err(403));
+    assert!(a.has("dfnode.invalid/team/apple:1"));
+}
+
+#[test]
 fn a_name_without_its_registry_gets_a_warning() {
     let cluster = Cluster::start(&[""]);
     let [a] = cluster.each();

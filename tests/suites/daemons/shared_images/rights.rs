@@ -120,6 +120,10 @@ fn an_older_host_keeps_a_replica() {
     assert!(old.has(&format!("dfnode://{NAME}")));
     assert_eq!(old.json(&["status"])["health"], "ok");
     assert_eq!(top_layer(b, "1").unwrap(), b"layer");
+    let digest = Archive::of(&[b"bad"]).share(a, "team/bad:1");
+    a.ok(&["block", &digest]);
+    let refused = old.run(&["get", "dfnode://dfnode.invalid/team/bad/1", "-o", "bad"]);
+    assert!(refused.stderr.contains("blocked"), "{refused:#?}");
     old.upgrade();
     a.kill();
     b.kill();
