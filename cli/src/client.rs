@@ -10,7 +10,7 @@ use dfnode_node::ops::{OpError, OpErrorKind, Operation};
 use dfnode_node::trusted_path;
 
 use crate::args::{DataDirArgs, KeyArg, SteerArgs};
-use crate::data_dir::{DataDir, Search};
+use crate::data_dir::{DataDir, NodeSearch};
 use crate::exit::{Exit, Failure};
 use crate::{print, text_file};
 
@@ -19,13 +19,13 @@ const MAX_NAMED: usize = 8;
 
 /// Sends commands to the daemon, with the user's key.
 #[derive(Debug)]
-pub(crate) struct Steer {
+pub(crate) struct DaemonClient {
     pub(crate) data_dir: DataDir,
     pub(crate) key: Option<SecretKey>,
     pub(crate) is_json: bool,
 }
 
-impl Steer {
+impl DaemonClient {
     pub(crate) async fn of(args: &SteerArgs) -> Result<Self, Failure> {
         Self::new(&args.data_dir, &args.key, args.json).await
     }
@@ -195,7 +195,7 @@ pub(crate) async fn node_of(
     args: &DataDirArgs,
     config: Option<&Path>,
 ) -> Result<(DataDir, Client), Failure> {
-    let missed = match Search::of(args.data.as_deref(), config)?.find().await {
+    let missed = match NodeSearch::of(args.data.as_deref(), config)?.find().await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,
     };

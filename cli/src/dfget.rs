@@ -49,10 +49,10 @@ pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, Failure> {
     let _bundle = trust(&line, &mut args)?;
     print::warnings(warnings::of_get(&args));
     let runtime = one_thread(&log)?;
-    if get::batch::is_batch(&args) {
+    if get::folder::batch::is_batch(&args) {
         return run_on(
             runtime,
-            get::batch::command(&args, translate::manner(&line)?),
+            get::folder::batch::command(&args, translate::dfget(&line)?),
         );
     }
     let (path, options, started) = (get::output_path(&args), get::options(&args)?, Clock::now());

@@ -23,7 +23,7 @@ use std::path::Path;
 use dfnode_view::problems::ProblemKind;
 use serde_json::{Value, json};
 
-use self::node::Subject;
+use self::node::ExaminedNode;
 use self::page::Check;
 use crate::args::DoctorArgs;
 use crate::exit::{Exit, Failure};
@@ -43,7 +43,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
             root.display()
         )));
     }
-    let (subject, mut checks) = Subject::find(args).await;
+    let (subject, mut checks) = ExaminedNode::find(args).await;
     let mut paths = Vec::new();
     if let Some((status, checkup)) = &subject.running {
         paths = paths::all(status, checkup);

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use self::own_node::OwnNode;
 use self::variables::Plan;
 use crate::args::{DataDirArgs, ExecArgs};
-use crate::data_dir::Search;
+use crate::data_dir::NodeSearch;
 use crate::exit::{Exit, Failure};
 use crate::{client, print, starting};
 
@@ -99,7 +99,7 @@ async fn has_daemon(data_dir: &DataDirArgs, config: Option<&Path>) -> bool {
 
 /// Returns what the node's proxy offers, or why it cannot be used.
 async fn ask_node(data_dir: &DataDirArgs, config: Option<&Path>) -> Result<ToolsView, String> {
-    if let Ok(search) = Search::of(data_dir.data.as_deref(), config) {
+    if let Ok(search) = NodeSearch::of(data_dir.data.as_deref(), config) {
         starting::wait(&search).await;
     }
     let asking = async {

@@ -23,9 +23,9 @@ use dfnode_view::problems::Severity;
 
 use self::removal::Removal;
 use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
-use crate::client::{Steer, node};
+use crate::client::{DaemonClient, node};
 use crate::exit::{Exit, Failure};
-use crate::get::opener::Opener;
+use crate::get::request::preparer::RequestPreparer;
 use crate::value_parsers::RemoveTarget;
 use crate::{print, problems};
 
@@ -90,7 +90,8 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
     if args.json {
         return print::json(&peers.iter().map(json::peer).collect::<Vec<_>>());
     }
-    let hosts = crate::view::all_hosts(&Steer::of_anybody(&args.data_dir, None).await?).await;
+    let hosts =
+        crate::view::all_hosts(&DaemonClient::of_anybody(&args.data_dir, None).await?).await;
     print::text(&view::peers_text(&peers, &hosts))
 }
 
@@ -184,7 +185,7 @@ async fn remove_named(args: &RmArgs, target: &Target) -> Result<Removal, Failure
         return removal::remove_target(args, target).await;
     }
     let what = TaskName::Url {
-        url: Box::pin(Opener::default().locate(url)).await?,
+        url: Box::pin(RequestPreparer::default().locate(url)).await?,
         filter: args.filter.iter().flat_map(|it| it.0.clone()).collect(),
         tag: args.tag.clone(),
     };

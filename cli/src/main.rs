@@ -36,7 +36,8 @@ use dfnode_daemon::{config, exit, log, signals, text_file, threads};
 use tokio::runtime::Builder;
 
 use args::{
-    Cli, Command, ConfigCommand, NodeArgs, habits, ignore_empty_variables, leaf, with_examples,
+    Cli, Command, ConfigCommand, NodeArgs, foreign_flags, ignore_empty_variables, leaf,
+    with_examples,
 };
 use config::{Flags, Settings};
 use exit::{Exit, Failure};
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
 /// Runs the command line `words`, which begins with the program's name.
 fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
     let parser = args::with_groups(with_examples(ignore_empty_variables(Cli::command())));
-    let explain = |error| habits::explain(error, words);
+    let explain = |error| foreign_flags::explain(error, words);
     let matches = parser.try_get_matches_from(words).map_err(explain)?;
     let cli = Cli::from_arg_matches(&matches).map_err(explain)?;
     // Another program would inherit the limit.

@@ -12,7 +12,7 @@ use dfnode_node::control::SOCKET_NAME;
 use tokio::time::{Instant, sleep};
 
 use crate::config::data_in_file;
-use crate::data_dir::Search;
+use crate::data_dir::NodeSearch;
 
 /// How long a daemon may take to open its socket.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ const PF_FORKNOEXEC: u64 = 0x40;
 const LAUNCHERS: [&str; 5] = ["", "env", "nice", "nohup", "setsid"];
 
 /// Returns when no daemon of this user is starting where `search` looks. Only the first call of a process waits.
-pub(crate) async fn wait(search: &Search) {
+pub(crate) async fn wait(search: &NodeSearch) {
     static HAS_WAITED: AtomicBool = AtomicBool::new(false);
     if HAS_WAITED.swap(true, Ordering::Relaxed) {
         return;
@@ -75,7 +75,7 @@ impl Process {
     }
 
     /// Whether this is, or may be about to become, a daemon that has no socket yet.
-    fn is_starting(&self, me: &Self, search: &Search, waited: Duration) -> bool {
+    fn is_starting(&self, me: &Self, search: &NodeSearch, waited: Duration) -> bool {
         let age = me.start.saturating_sub(self.start) + waited;
         if age >= START_TIMEOUT || self.surroundings() != me.surroundings() {
             return false;
@@ -172,8 +172,8 @@ mod tests {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
         let [me, daemon] = [std::process::id(), child.id()].map(|it| Process::read(it).unwrap());
-        let named = |name: &str| Search::Named(DataDir::new(folder.path().join(name)));
-        let awaited = [named("its"), named("other"), Search::Usual(None)]
+        let named = |name: &str| NodeSearch::Named(DataDir::new(folder.path().join(name)));
+        let awaited = [named("its"), named("other"), NodeSearch::Usual(None)]
             .map(|search| daemon.is_starting(&me, &search, Duration::ZERO));
         let draft = folder.path().join(format!("{SOCKET_NAME}.{}", child.id()));
         let _socket = UnixListener::bind(&draft).unwrap();

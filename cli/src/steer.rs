@@ -21,9 +21,9 @@ use dfnode_content::image::{RegistryLogin, StoredLogin};
 
 use self::format::{table_or, time};
 use crate::args::SteerCommand;
-use crate::client::{Steer, warn_of_old_hosts};
+use crate::client::{DaemonClient, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
-use crate::get::opener::Opener;
+use crate::get::request::preparer::RequestPreparer;
 
 /// Runs one of the commands.
 pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
@@ -40,7 +40,7 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
         SteerCommand::Pin { job, pin } => Box::pin(jobs::start(&job, Some(pin))).await,
         SteerCommand::Unpin { job, common } => {
             let (job, only_pins) = (Box::pin(located(job)).await, true);
-            Steer::of(&common)
+            DaemonClient::of(&common)
                 .await?
                 .write(CancelJob { job, only_pins })
                 .await
@@ -55,28 +55,28 @@ pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
             common,
         } => {
             let (rule, reason) = (Box::pin(located(rule)).await, reason.unwrap_or_default());
-            Box::pin(block(&Steer::of(&common).await?, &rule, &reason)).await
+            Box::pin(block(&DaemonClient::of(&common).await?, &rule, &reason)).await
         }
         SteerCommand::Block {
             rule: None, common, ..
-        } => blocks(&Steer::of(&common).await?).await,
+        } => blocks(&DaemonClient::of(&common).await?).await,
         SteerCommand::Unblock { rule, common } => {
-            Steer::of(&common)
+            DaemonClient::of(&common)
                 .await?
                 .show(RemoveBlock { rule }, unblock_text)
                 .await
         }
         SteerCommand::Apply(args) => Box::pin(apply::command(&args)).await,
-        SteerCommand::Hosts(common) => hosts(&Steer::of(&common).await?).await,
+        SteerCommand::Hosts(common) => hosts(&DaemonClient::of(&common).await?).await,
         SteerCommand::Access(command) => access::command(command).await,
-        SteerCommand::Audit(common) => audit(&Steer::of(&common).await?).await,
+        SteerCommand::Audit(common) => audit(&DaemonClient::of(&common).await?).await,
     }
 }
 
 /// Adds the endpoint that this user's downloads would have to the name of a store or hub.
 async fn located(rule: String) -> String {
     let Ok(url) = rule.parse() else { return rule };
-    let located = Opener::default().locate(&url).await.ok();
+    let located = RequestPreparer::default().locate(&url).await.ok();
     located.filter(|it| *it != url).map_or(rule, String::from)
 }
 
@@ -92,7 +92,7 @@ async fn login_for_tag(rule: &str) -> Option<RegistryLogin> {
 }
 
 /// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.
-async fn block(steer: &Steer, rule: &str, reason: &str) -> Result<Exit, Failure> {
+async fn block(steer: &DaemonClient, rule: &str, reason: &str) -> Result<Exit, Failure> {
     share::warn_of_namesakes(steer, &[rule]).await;
     let login = if steer.check_trust().is_ok() {
         login_for_tag(rule).await
@@ -138,7 +138,7 @@ fn unblock_text(change: &BlockChange) -> String {
     change_text(change) + "if the block has ended a pin or removed its files, make that pin again\n"
 }
 
-async fn blocks(steer: &Steer) -> Result<Exit, Failure> {
+async fn blocks(steer: &DaemonClient) -> Result<Exit, Failure> {
     let shown = steer.show(ListBlocks {}, |blocks| {
         let rows = blocks.iter().map(|it| {
             [
@@ -167,7 +167,7 @@ fn name_of_rule(rule: &str) -> String {
     dfnode_source::image_names::shown(rule)
 }
 
-async fn hosts(steer: &Steer) -> Result<Exit, Failure> {
+async fn hosts(steer: &DaemonClient) -> Result<Exit, Failure> {
     let shown = steer.show(ListHosts::default(), |hosts| {
         let rows = hosts.iter().map(|it| {
             let labels: Vec<_> = it
@@ -192,7 +192,7 @@ async fn hosts(steer: &Steer) -> Result<Exit, Failure> {
     shown.await
 }
 
-async fn audit(steer: &Steer) -> Result<Exit, Failure> {
+async fn audit(steer: &DaemonClient) -> Result<Exit, Failure> {
     let shown = steer.show(ReadAudit {}, |lines| {
         let rows = lines.iter().map(|it| {
             let what = it.refused.as_ref().map_or_else(

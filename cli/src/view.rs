@@ -26,7 +26,7 @@ use serde_json::json;
 
 pub(crate) use self::overview::{cache_text, state_text};
 use crate::args::{LsArgs, SteerArgs, ViewCommand};
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::list::table::table;
 use crate::{client, get, print, problems};
@@ -44,7 +44,7 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
             files,
             common,
         } => {
-            let steer = Steer::of(&common).await?;
+            let steer = DaemonClient::of(&common).await?;
             if files {
                 return Box::pin(list_files(&steer, ExplainDownload { name, host })).await;
             }
@@ -60,7 +60,7 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
 }
 
 /// `dfnode why --files`.
-async fn list_files(steer: &Steer, question: ExplainDownload) -> Result<Exit, Failure> {
+async fn list_files(steer: &DaemonClient, question: ExplainDownload) -> Result<Exit, Failure> {
     let subject = steer.call(question).await?.download.subject;
     let within = Some(subject.id.clone())
         .filter(|_| subject.has_files)
@@ -80,9 +80,9 @@ async fn list_files(steer: &Steer, question: ExplainDownload) -> Result<Exit, Fa
 }
 
 /// Says what `name` means during an outage, if that is not its latest version.
-async fn say_meaning(steer: &Steer, name: &str) {
+async fn say_meaning(steer: &DaemonClient, name: &str) {
     let located = match name.parse() {
-        Ok(url) => get::prepare::locate(&url).await,
+        Ok(url) => get::request::for_jobs::locate(&url).await,
         Err(_) => None,
     };
     let question = Has {
@@ -99,7 +99,7 @@ async fn say_meaning(steer: &Steer, name: &str) {
 
 /// `dfnode status --all`.
 pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Failure> {
-    let steer = Steer::of(args).await?;
+    let steer = DaemonClient::of(args).await?;
     let limit = Some(if args.json {
         MAX_ROWS
     } else {
@@ -127,7 +127,7 @@ pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Fai
 }
 
 /// All hosts. The list is empty if this host's node is too old or no daemon.
-pub(crate) async fn all_hosts(steer: &Steer) -> Vec<Host> {
+pub(crate) async fn all_hosts(steer: &DaemonClient) -> Vec<Host> {
     let (mut all, mut offset) = (Vec::new(), 0);
     let page = |offset| FindHosts {
         offset: Some(offset),
@@ -145,11 +145,11 @@ pub(crate) async fn all_hosts(steer: &Steer) -> Vec<Host> {
 }
 
 async fn ls(args: LsArgs) -> Result<Exit, Failure> {
-    let steer = Steer::of(&args.common).await?;
+    let steer = DaemonClient::of(&args.common).await?;
     let named = args.within.as_deref().or(args.search.as_deref());
     // Any other text may be a part of the name of any model.
     let named = named.filter(|it| it.contains("://") && !it.starts_with("hf://"));
-    Box::pin(get::prepare::try_login(&steer, named)).await;
+    Box::pin(get::request::for_jobs::try_login(&steer, named)).await;
     let is_local = args.host.is_none() && !args.all;
     let host = match args.host {
         None if is_local => Some(

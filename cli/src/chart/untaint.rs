@@ -35,7 +35,7 @@ const MAX_REQUESTS: usize = 8;
 
 /// A host with the taint.
 #[derive(Clone)]
-struct Tainted {
+struct TaintedHost {
     /// When this process first saw the taint.
     since: Instant,
     /// When it wrote the annotation, or failed to.
@@ -47,7 +47,7 @@ struct Tainted {
 struct Remover<'a> {
     api: &'a Api,
     args: &'a UntaintArgs,
-    hosts: Mutex<BTreeMap<String, Tainted>>,
+    hosts: Mutex<BTreeMap<String, TaintedHost>>,
 }
 
 /// Works until a signal comes.
@@ -118,7 +118,7 @@ impl Remover<'_> {
         {
             hosts.insert(
                 name.to_owned(),
-                Tainted {
+                TaintedHost {
                     since,
                     introduced,
                     patch,
@@ -159,7 +159,7 @@ impl Remover<'_> {
         }
     }
 
-    async fn check(&self, name: &str, host: &Tainted) -> anyhow::Result<()> {
+    async fn check(&self, name: &str, host: &TaintedHost) -> anyhow::Result<()> {
         let is_late = host.since.elapsed() >= self.args.deadline;
         let could_join = host.introduced.is_some_and(|at| at.elapsed() >= JOIN_TIME);
         let is_due = is_late || (could_join && self.has_ready_pod(name).await?);

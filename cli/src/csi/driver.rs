@@ -41,12 +41,12 @@ pub(super) struct Driver {
 }
 
 /// The exclusive right to change a mount point.
-struct Claim<'a> {
+struct MountLock<'a> {
     driver: &'a Driver,
     path: PathBuf,
 }
 
-impl Drop for Claim<'_> {
+impl Drop for MountLock<'_> {
     fn drop(&mut self) {
         self.driver.busy.lock().remove(&self.path);
     }
@@ -116,7 +116,7 @@ impl Driver {
         Ok(Vec::new())
     }
 
-    fn claim(&self, path: &Path) -> Result<Claim<'_>, Status> {
+    fn claim(&self, path: &Path) -> Result<MountLock<'_>, Status> {
         let pods = self.args.kubelet_dir.join("pods");
         let above = |levels| path.ancestors().nth(levels);
         let is_below = above(5) == Some(pods.as_path())
@@ -133,7 +133,7 @@ impl Driver {
             let what = "an earlier call for this volume is still running";
             return Err(Status(Code::Aborted, what.to_owned()));
         }
-        Ok(Claim { driver: self, path })
+        Ok(MountLock { driver: self, path })
     }
 
     async fn publish(&self, call: &NodePublishVolumeRequest) -> Result<(), Status> {
@@ -171,7 +171,7 @@ impl Driver {
 
     /// Unmounts and releases a volume. This succeeds even if the daemon does not answer, because a pod must be able to
     /// end without it. A later sweep then tells the daemon.
-    async fn remove(&self, claim: Claim<'_>) -> Result<(), Status> {
+    async fn remove(&self, claim: MountLock<'_>) -> Result<(), Status> {
         let mount_point = claim.path.clone();
         mounts::remove(&mount_point).map_err(failed("remove", &mount_point))?;
         let request = ReleaseVolume { mount_point };

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use url::Url;
 
 use crate::args::{DataDirArgs, KeyArg};
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::data_dir::DataDir;
 use crate::exit::{Exit, Failure};
 
@@ -119,7 +119,8 @@ impl Nodes {
     /// Makes an operator's token.
     pub(super) async fn grant_token(&self) -> Result<String, Failure> {
         let data = Some(self.all[0].data_dir.folder().to_owned());
-        let steer = Steer::new(&DataDirArgs { data }, &KeyArg { access_key: None }, false).await?;
+        let steer =
+            DaemonClient::new(&DataDirArgs { data }, &KeyArg { access_key: None }, false).await?;
         let request = GrantRole {
             name: "demo".to_owned(),
             role: Role::Operator,

@@ -9,17 +9,17 @@ use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt as _;
 use std::str::FromStr;
 
-use super::flags::{self, FROM_ENVIRONMENT, Flag, Meaning};
+use super::flags::{self, FROM_ENVIRONMENT, Flag, FlagEffect};
 use crate::exit::Failure;
 
 /// The flags in order, and the other words.
 #[derive(Default)]
 pub(super) struct CommandLine {
-    given: Vec<Given>,
+    given: Vec<GivenFlag>,
     pub(super) operands: Vec<OsString>,
 }
 
-struct Given {
+struct GivenFlag {
     flag: &'static Flag,
     spelling: String,
     /// `true` or `false` for a switch.
@@ -92,15 +92,15 @@ impl CommandLine {
             "true".into()
         };
         match flag.meaning {
-            Meaning::Refused(advice) if value != "false" => {
+            FlagEffect::Refused(advice) if value != "false" => {
                 return Err(wrong(&format!("is not supported; {advice}")));
             }
-            Meaning::Used(_) if value.to_str().is_none() && !flag.is_named("--output") => {
+            FlagEffect::Used(_) if value.to_str().is_none() && !flag.is_named("--output") => {
                 return Err(wrong("needs a value in UTF-8"));
             }
-            Meaning::Used(_) | Meaning::Ignored(_) | Meaning::Refused(_) => {}
+            FlagEffect::Used(_) | FlagEffect::Ignored(_) | FlagEffect::Refused(_) => {}
         }
-        self.given.push(Given {
+        self.given.push(GivenFlag {
             flag,
             spelling,
             value,
@@ -146,7 +146,7 @@ impl CommandLine {
     pub(super) fn ignored(&self) -> Vec<String> {
         let mut by_reason = BTreeMap::<_, BTreeSet<_>>::new();
         for given in &self.given {
-            if let Meaning::Ignored(reason) = given.flag.meaning {
+            if let FlagEffect::Ignored(reason) = given.flag.meaning {
                 by_reason
                     .entry(reason)
                     .or_default()

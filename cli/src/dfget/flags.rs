@@ -1,10 +1,10 @@
 //! The flags of Dragonfly's three `dfget` programs (1.x, 2.x in Go, 2.x in Rust), and what each means here.
 
-use Meaning::{Ignored, Refused, Used};
+use FlagEffect::{Ignored, Refused, Used};
 
 /// What dfnode does with a flag.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Meaning {
+pub(super) enum FlagEffect {
     /// It has an effect, which the text describes.
     Used(&'static str),
     /// It cannot change the output. It is named on stderr with this reason.
@@ -20,10 +20,10 @@ pub(super) struct Flag {
     pub(super) names: &'static str,
     /// The value's name in the help. Empty for a switch.
     pub(super) value: &'static str,
-    pub(super) meaning: Meaning,
+    pub(super) meaning: FlagEffect,
 }
 
-const fn flag(names: &'static str, value: &'static str, meaning: Meaning) -> Flag {
+const fn flag(names: &'static str, value: &'static str, meaning: FlagEffect) -> Flag {
     Flag {
         names,
         value,
@@ -31,9 +31,9 @@ const fn flag(names: &'static str, value: &'static str, meaning: Meaning) -> Fla
     }
 }
 
-const NO_COUNTERPART: Meaning = Ignored("dfnode has no such setting");
-const LOGS: Meaning = Ignored("set DFNODE_LOG_LEVEL to get a log on stderr");
-const AS_GET: Meaning = Used("As for `dfnode get`");
+const NO_COUNTERPART: FlagEffect = Ignored("dfnode has no such setting");
+const LOGS: FlagEffect = Ignored("set DFNODE_LOG_LEVEL to get a log on stderr");
+const AS_GET: FlagEffect = Used("As for `dfnode get`");
 
 #[rustfmt::skip]
 pub(super) const FLAGS: &[Flag] = &[

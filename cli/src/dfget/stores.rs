@@ -69,7 +69,7 @@ fn is_for(flag: &str, url: &Url) -> Option<bool> {
 pub(super) fn notes(line: &CommandLine, url: &Url) -> Vec<String> {
     let used = FLAGS
         .iter()
-        .filter(|flag| matches!(flag.meaning, super::flags::Meaning::Used(_)));
+        .filter(|flag| matches!(flag.meaning, super::flags::FlagEffect::Used(_)));
     let names = used.filter_map(|flag| flag.names.split(' ').next());
     let others = names.filter(|flag| is_for(flag, url) == Some(false) && line.last(flag).is_some());
     others

@@ -54,7 +54,7 @@ fn flags_become_those_of_get() {
 
 #[test]
 fn ignored_flags_are_named_once_without_values() {
-    let is_ignored = |flag: &&flags::Flag| matches!(flag.meaning, flags::Meaning::Ignored(_));
+    let is_ignored = |flag: &&flags::Flag| matches!(flag.meaning, flags::FlagEffect::Ignored(_));
     for flag in flags::FLAGS.iter().filter(is_ignored) {
         let value = if flag.value.is_empty() { "" } else { " hidden" };
         for name in flag.names.split(' ') {

@@ -12,7 +12,7 @@ use super::command_line::{CommandLine, assignment};
 use super::stores;
 use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
 use crate::exit::Failure;
-use crate::get::batch::{Manner, is_batch};
+use crate::get::folder::batch::{DfgetOptions, is_batch};
 use crate::value_parsers::source_url;
 
 /// The flags that select a folder's files.
@@ -52,8 +52,8 @@ pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failur
 }
 
 /// The flags that concern a folder's files.
-pub(super) fn manner(line: &CommandLine) -> Result<Manner, Failure> {
-    Ok(Manner {
+pub(super) fn dfget(line: &CommandLine) -> Result<DfgetOptions, Failure> {
+    Ok(DfgetOptions {
         selection: Selection {
             levels: line.parsed("--level")?.pop().filter(|levels| *levels > 0),
             accept: line.parsed("--accept-regex")?.pop(),

@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::{fs, io};
 
-use dfnode_engines::Host;
-use dfnode_engines::trust;
+use dfnode_engines::{Host, trust};
 use dfnode_node::ambient;
 use dfnode_proxy::{Ca, CaError};
 use x509_parser::pem::parse_x509_pem;
 
-use super::node::{Subject, restart};
+use super::node::{ExaminedNode, restart};
 use super::page::{Check, list};
 use crate::print;
 
@@ -20,7 +19,7 @@ const RENEW: &str =
 const RENEWAL_SECONDS: i64 = 30 * 24 * 3600;
 
 /// `needs_trust` tells whether this system must trust the authority, and `has_client` whether an engine uses the proxy.
-pub(super) fn check(subject: &Subject, needs_trust: bool, has_client: bool) -> Vec<Check> {
+pub(super) fn check(subject: &ExaminedNode, needs_trust: bool, has_client: bool) -> Vec<Check> {
     let install = install_step(subject);
     let is_missed = subject
         .unshared
@@ -79,7 +78,7 @@ pub(super) fn check(subject: &Subject, needs_trust: bool, has_client: bool) -> V
 }
 
 /// The remedy for an authority that is missing, or that the system does not trust.
-pub(super) fn install_step(subject: &Subject) -> String {
+pub(super) fn install_step(subject: &ExaminedNode) -> String {
     let command = Ca::install_command(&subject.data);
     format!("run {command}, then restart the engines")
 }
@@ -89,7 +88,7 @@ fn is_trusted(pem: &str) -> bool {
 }
 
 /// Returns the certificate in the data folder, after checking it against the key if this user can read that.
-fn stored(subject: &Subject) -> Result<Option<String>, String> {
+fn stored(subject: &ExaminedNode) -> Result<Option<String>, String> {
     let pem = fs::read_to_string(Ca::certificate_path(&subject.data)).ok();
     match Ca::load(&subject.data) {
         Ok(None) if pem.is_some() => Err("the certificate authority has lost its key".to_owned()),

@@ -12,14 +12,14 @@ use indicatif::BinaryBytes;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
-use super::node::Subject;
+use super::node::ExaminedNode;
 use super::page::Check;
 use crate::config::absolute;
 
 const TOPIC: &str = "disk";
 const KUBELET: &str = "var/lib/kubelet";
 
-pub(super) fn check(subject: &Subject) -> Option<Check> {
+pub(super) fn check(subject: &ExaminedNode) -> Option<Check> {
     let (disk, usage) = match &subject.running {
         Some((status, checkup)) => {
             let (used, limit) = (
@@ -60,12 +60,12 @@ pub(super) fn check(subject: &Subject) -> Option<Check> {
     })
 }
 
-fn kubelets_threshold(subject: &Subject) -> Option<u64> {
+fn kubelets_threshold(subject: &ExaminedNode) -> Option<u64> {
     Some(disk_bytes(&subject.data).ok()?.0 / 100 * KUBELET_PERCENT)
 }
 
 /// Warns if the cache shares a disk with a kubelet, and may fill it until that evicts pods.
-pub(super) fn beside_kubelet(subject: &Subject, root: Option<&Path>) -> Option<Check> {
+pub(super) fn beside_kubelet(subject: &ExaminedNode, root: Option<&Path>) -> Option<Check> {
     let (status, checkup) = subject.running.as_ref()?;
     let kubelet = root.unwrap_or_else(|| Path::new("/")).join(KUBELET);
     let device = |path: &Path| Some(path.metadata().ok()?.dev());
@@ -88,7 +88,7 @@ pub(super) fn beside_kubelet(subject: &Subject, root: Option<&Path>) -> Option<C
 }
 
 /// Measures without a node. The folder may not exist yet, and may be another user's.
-fn measure(subject: &Subject) -> Disk {
+fn measure(subject: &ExaminedNode) -> Disk {
     let data = absolute(&subject.data);
     let folder = data
         .ancestors()

@@ -9,12 +9,16 @@ use dfnode_engines::pull::{Outcome, Puller};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use futures::future::join_all;
 
-use super::node::Subject;
+use super::node::ExaminedNode;
 use super::page::Check;
 use crate::args::DoctorArgs;
 
 /// Reads the configuration of this host's engines, or of those under `root`.
-pub(super) fn find(subject: &Subject, args: &DoctorArgs, root: Option<&Path>) -> Vec<EngineReport> {
+pub(super) fn find(
+    subject: &ExaminedNode,
+    args: &DoctorArgs,
+    root: Option<&Path>,
+) -> Vec<EngineReport> {
     let proxy = subject.proxy().unwrap_or(super::node::DEFAULT_PROXY);
     let root = root.unwrap_or_else(|| Path::new("/"));
     let survey = Survey {
@@ -34,7 +38,7 @@ pub(super) fn need_trust(reports: &[EngineReport], args: &DoctorArgs) -> bool {
 
 /// Checks the engines. Those under a `root` get no test pull.
 pub(super) async fn check(
-    subject: &Subject,
+    subject: &ExaminedNode,
     args: &DoctorArgs,
     reports: &[EngineReport],
     root: Option<&Path>,

@@ -13,14 +13,14 @@ use dfnode_proxy::Ca;
 use dfnode_view::problems::ProblemKind;
 
 use super::cluster::hosts;
-use super::node::Subject;
+use super::node::ExaminedNode;
 use super::page::Check;
 use crate::config::absolute;
 
 const TOPIC: &str = "key";
 const OPEN: &str = "there is none (--open): any host on a private network can join, read files and send wrong ones";
 
-pub(super) fn check(subject: &Subject) -> Vec<Check> {
+pub(super) fn check(subject: &ExaminedNode) -> Vec<Check> {
     let hidden = subject.settings.as_ref().and_then(|settings| {
         let mut settings = settings.clone();
         settings.data.clone_from(&subject.data);
@@ -60,7 +60,7 @@ pub(super) fn check(subject: &Subject) -> Vec<Check> {
     checks
 }
 
-fn own_key(subject: &Subject) -> Option<Check> {
+fn own_key(subject: &ExaminedNode) -> Option<Check> {
     Some(match &subject.running {
         Some((status, _)) if status.open => Check::note(TOPIC, OPEN),
         Some((_, checkup)) => Check::ok(

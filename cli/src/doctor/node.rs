@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use super::page::{Check, list};
 use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
-use crate::data_dir::{DataDir, Search};
+use crate::data_dir::{DataDir, NodeSearch};
 use crate::exit::Failure;
 use crate::problems;
 
@@ -49,7 +49,7 @@ pub(super) fn restart() -> &'static str {
 }
 
 /// The node under examination.
-pub(super) struct Subject {
+pub(super) struct ExaminedNode {
     /// Its data folder.
     pub(super) data: PathBuf,
     /// The settings of a plain `dfnode run`. A running node may have others.
@@ -68,7 +68,7 @@ pub(super) struct Subject {
     pub(super) tools: Option<(ToolsView, Usage)>,
 }
 
-impl Subject {
+impl ExaminedNode {
     /// Returns the node with the checks of its process, configuration and proxy.
     pub(super) async fn find(args: &DoctorArgs) -> (Self, Vec<Check>) {
         let (settings, mut faults) = match settings(args) {
@@ -88,7 +88,8 @@ impl Subject {
             tools: None,
         };
         // `faults` has the mistakes of the file.
-        let search = Search::of(typed, args.config.as_deref()).unwrap_or(Search::Usual(None));
+        let search =
+            NodeSearch::of(typed, args.config.as_deref()).unwrap_or(NodeSearch::Usual(None));
         let process = match search.find().await {
             Ok((data_dir, client)) => {
                 subject.data = data_dir.folder().to_owned();

@@ -13,7 +13,7 @@ use indicatif::HumanDuration;
 
 use super::page::{Check, list};
 use crate::args::DoctorArgs;
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::Failure;
 use crate::view;
 
@@ -23,7 +23,7 @@ const MAX_NAME_CHARS: usize = 64;
 /// `dfnode doctor --all`: one line for each host, and the cluster's problems.
 pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<(Vec<Check>, Vec<Problem>), Failure> {
     let (_, mut client) = crate::client::node_of(&args.data_dir, args.config.as_deref()).await?;
-    let steer = Steer::of_anybody(&args.data_dir, args.config.as_deref()).await?;
+    let steer = DaemonClient::of_anybody(&args.data_dir, args.config.as_deref()).await?;
     let request = SurveyPulls::default();
     let (survey, cluster, hosts) = tokio::join!(
         client.call(&request),

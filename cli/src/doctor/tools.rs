@@ -2,13 +2,13 @@
 
 use dfnode_proxy::{ToolsView, Usage};
 
-use super::node::Subject;
+use super::node::ExaminedNode;
 use super::page::{Check, list};
 use crate::exec::{summary, variables};
 
 const TOPIC: &str = "tools";
 
-pub(super) fn check(subject: &Subject) -> Vec<Check> {
+pub(super) fn check(subject: &ExaminedNode) -> Vec<Check> {
     let Some((view, usage)) = &subject.tools else {
         return Vec::new();
     };

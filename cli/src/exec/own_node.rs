@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use crate::args::EmbeddedArgs;
 use crate::config::{DEFAULT_PATH, Origin, absolute, fallback_folders};
 use crate::exit::Failure;
-use crate::get::embedded::{Embedded, EmbeddedError, Plan};
+use crate::get::node::embedded::{Embedded, EmbeddedError, Plan};
 use crate::{print, signals};
 
 /// It holds the address of the proxy, which must stay when another task takes over.

@@ -4,13 +4,13 @@ use dfnode_content::destination::Destination;
 use dfnode_source::share::Address;
 use url::Url;
 
+use super::checksums::location::ChecksumLocation;
+use super::context::{CommandContext, options};
 use super::output::{self, is_stdout};
 use super::progress::Progress;
 use super::report::Report;
 use super::request;
 use super::session::Session;
-use super::shared::{Shared, options};
-use super::sums_place::SumsPlace;
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interruptible;
@@ -26,9 +26,11 @@ pub(super) async fn one_file(
     let options = options(args)?;
     let request = request::after(request::build(args, &options, url)?, base);
     let sums = args.digest_from.as_deref();
-    let sums = sums.map(|text| SumsPlace::of(text, url)).transpose()?;
+    let sums = sums
+        .map(|text| ChecksumLocation::of(text, url))
+        .transpose()?;
     let (shared, path) = (
-        Shared::new(&args.store, &args.node, &options)?,
+        CommandContext::new(&args.store, &args.node, &options)?,
         destination.path.clone(),
     );
     if !dfnode_source::is_web(url) && !is_stdout(&path) && path.is_dir() {

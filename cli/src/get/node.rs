@@ -4,6 +4,11 @@
 //! file system has no locks or links. One that joins other hosts also avoids the default folder in a Slurm step
 //! or on a network file system.
 
+pub(crate) mod embedded;
+pub(super) mod idle_connections;
+pub(super) mod output_offer;
+pub(super) mod rendezvous;
+
 use std::fs::File;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -24,11 +29,11 @@ use dfnode_store::outside::Descriptor;
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
-use super::embedded::{Embedded, EmbeddedError, cluster_flags};
-use super::idle::IdleConnections;
+use self::embedded::{Embedded, EmbeddedError, cluster_flags};
+use self::idle_connections::IdleConnections;
 use crate::args::EmbeddedArgs;
 use crate::config::temporary_folders;
-use crate::data_dir::{DataDir, Search, connect_if_trusted};
+use crate::data_dir::{DataDir, NodeSearch, connect_if_trusted};
 use crate::exit::{Exit, Failure};
 
 /// The retry interval while a node is starting or stopping.
@@ -58,7 +63,7 @@ pub(super) struct NodeFinder {
 }
 
 /// Something to ask of whichever node there is.
-pub(super) trait Errand: Sync {
+pub(super) trait NodeRequest: Sync {
     type Reply: Send;
 
     /// The request whose credentials the node gets.
@@ -76,7 +81,7 @@ pub(super) trait Errand: Sync {
     ) -> impl Future<Output = Result<Self::Reply, ClientError>> + Send;
 }
 
-impl Errand for Fetch {
+impl NodeRequest for Fetch {
     type Reply = ActiveDownload;
 
     fn request(&self) -> &Fetch {
@@ -101,10 +106,10 @@ impl Errand for Fetch {
     }
 }
 
-/// Makes errands of operations that have a `request`.
-macro_rules! errands {
+/// Makes requests of operations that have a `request`.
+macro_rules! node_requests {
     ($($operation:ty),*) => {$(
-        impl Errand for $operation {
+        impl NodeRequest for $operation {
             type Reply = Result<<Self as Operation>::Reply, OpError>;
 
             fn request(&self) -> &Fetch {
@@ -122,7 +127,7 @@ macro_rules! errands {
     )*};
 }
 
-errands!(
+node_requests!(
     Inspect,
     ListFolder,
     Recall,
@@ -168,7 +173,7 @@ impl NodeFinder {
         }
     }
 
-    /// Runs `errand` on a node. Call it again when that node is lost.
+    /// Runs `node_request` on a node. Call it again when that node is lost.
     ///
     /// An embedded node resumes from a lost daemon's cache. If the daemon belongs to another user, this waits for it to
     /// restart first, because an embedded node would have to download everything again.
@@ -176,9 +181,12 @@ impl NodeFinder {
     /// # Errors
     ///
     /// If no node is running and none can be started.
-    pub(super) async fn run<E: Errand>(&mut self, errand: &E) -> Result<E::Reply, Failure> {
+    pub(super) async fn run<E: NodeRequest>(
+        &mut self,
+        node_request: &E,
+    ) -> Result<E::Reply, Failure> {
         if let Some(client) = self.idle.take()
-            && let Ok(reply) = errand.over_socket(client).await
+            && let Ok(reply) = node_request.over_socket(client).await
         {
             return Ok(reply);
         }
@@ -188,11 +196,11 @@ impl NodeFinder {
         let mut attempts = 0;
         while attempts < MAX_ATTEMPTS {
             let is_at_once = attempts == 0 && last.is_none();
-            if let Some(reply) = self.run_embedded(errand).await? {
+            if let Some(reply) = self.run_embedded(node_request).await? {
                 return Ok(reply);
             }
             match self.connect().await? {
-                Ok((data_dir, client)) => match self.ask(&data_dir, client, errand).await {
+                Ok((data_dir, client)) => match self.ask(&data_dir, client, node_request).await {
                     Ok(reply) if self.running.as_ref() == Some(&data_dir) && is_at_once => {
                         self.had_daemon = had_daemon;
                         return Ok(reply);
@@ -254,20 +262,20 @@ impl NodeFinder {
         }
         // The process may be on another host that shares the folder over a network file system.
         self.embedded = Some(Embedded::start_elsewhere(&self.args, failure).await?);
-        let reply = self.run_embedded(errand).await?;
+        let reply = self.run_embedded(node_request).await?;
         reply.ok_or_else(|| GetError::Cancelled.into())
     }
 
-    /// Runs `errand` on the node that has served the last one. It neither waits for a node nor starts one, and may be
+    /// Runs `node_request` on the node that has served the last one. It neither waits for a node nor starts one, and may be
     /// cancelled.
-    pub(super) async fn tell<E: Errand>(&self, errand: &E) -> Option<E::Reply> {
+    pub(super) async fn tell<E: NodeRequest>(&self, node_request: &E) -> Option<E::Reply> {
         if let Some(embedded) = &self.embedded {
             let uid = rustix::process::getuid().as_raw();
-            let reply = errand.in_process(embedded.handle(), Caller { uid });
+            let reply = node_request.in_process(embedded.handle(), Caller { uid });
             return reply.await.ok();
         }
         let client = connect_if_trusted(self.running.as_ref()?).await.ok()?;
-        errand.over_socket(client).await.ok()
+        node_request.over_socket(client).await.ok()
     }
 
     /// Whether a node runs, or the command line asks for one that joins other hosts.
@@ -278,28 +286,30 @@ impl NodeFinder {
             || matches!(self.connect().await, Ok(Ok(_)))
     }
 
-    /// Sends `errand` to the node at `data_dir`.
+    /// Sends `node_request` to the node at `data_dir`.
     ///
     /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies
     /// trust for a download, but not for credentials. No connection is kept from then on, as it would skip this check.
-    async fn ask<E: Errand>(
+    async fn ask<E: NodeRequest>(
         &mut self,
         data_dir: &DataDir,
         client: Client,
-        errand: &E,
+        node_request: &E,
     ) -> Result<E::Reply, ClientError> {
         if let Err(why) = trusted_path::check(&data_dir.socket()) {
             self.idle.close();
-            if errand.request().has_credentials() || errand.request().descriptor().is_some() {
+            if node_request.request().has_credentials()
+                || node_request.request().descriptor().is_some()
+            {
                 return Err(ClientError::Connect(why));
             }
             let (folder, why) = (data_dir.folder().display(), why.to_string());
             tracing::warn!(%folder, why, "downloading through another user's node, which could return a forged file");
         }
-        errand.over_socket(client).await
+        node_request.over_socket(client).await
     }
 
-    /// Connects to the node that served the last errand, or else to any.
+    /// Connects to the node that served the last request, or else to any.
     async fn connect(
         &self,
     ) -> Result<Result<(DataDir, Client), Vec<(DataDir, ClientError)>>, Failure> {
@@ -308,9 +318,9 @@ impl NodeFinder {
         {
             return Ok(Ok((data_dir.clone(), client)));
         }
-        let search = Search::of(self.args.data.as_deref(), self.args.config.as_deref())?;
+        let search = NodeSearch::of(self.args.data.as_deref(), self.args.config.as_deref())?;
         let found = search.find().await;
-        if found.is_err() && self.args.data.is_none() && matches!(search, Search::Named(_)) {
+        if found.is_err() && self.args.data.is_none() && matches!(search, NodeSearch::Named(_)) {
             // If the folder cannot be used, another download has started its node in a temporary one.
             for data_dir in temporary_folders().map(DataDir::new) {
                 if let Ok(client) = connect_if_trusted(&data_dir).await
@@ -349,12 +359,15 @@ impl NodeFinder {
         self.embedded
     }
 
-    async fn run_embedded<E: Errand>(&mut self, errand: &E) -> Result<Option<E::Reply>, Failure> {
+    async fn run_embedded<E: NodeRequest>(
+        &mut self,
+        node_request: &E,
+    ) -> Result<Option<E::Reply>, Failure> {
         let caller = Caller {
             uid: rustix::process::getuid().as_raw(),
         };
         while let Some(embedded) = &self.embedded {
-            match errand.in_process(embedded.handle(), caller).await {
+            match node_request.in_process(embedded.handle(), caller).await {
                 Ok(reply) => return Ok(Some(reply)),
                 // The node takes a new identity, or a daemon is taking over the folder and will resume from its cache.
                 Err(GetError::Cancelled) => {

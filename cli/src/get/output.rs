@@ -7,7 +7,9 @@
 //! its answers. `lock` lets one command at a time write.
 
 mod basics;
+pub(super) mod change_check;
 mod copy;
+pub(super) mod default_name;
 mod draft;
 mod final_name;
 mod hidden;
@@ -17,6 +19,7 @@ mod pipe_reader;
 mod strays;
 mod stream;
 pub(super) mod symlinks;
+pub(super) mod up_to_date;
 mod writeback;
 
 use std::fs::{self, File};
@@ -38,7 +41,7 @@ pub(super) use basics::folder_of;
 use draft::Draft;
 use leftover::Leftover;
 use lock::MAX_UNLOCKED_BYTES;
-pub(super) use lock::{Lock, Turn, Waiter};
+pub(super) use lock::{Lock, LockOutcome, Waiter};
 pub(super) use pipe_reader::PipeReader;
 pub(super) use strays::remove_strays;
 use stream::{Stream, StreamError};

@@ -1,6 +1,10 @@
-//! Downloads a store's small files in packs, and gives each to its own download as a [`Slice`].
+//! Downloads a store's small files in packs, and gives each to its own download as a [`PackSlice`].
 //!
 //! A pack is only a shortcut. Whatever goes wrong with one, its files are then asked for one by one.
+
+pub(super) mod failures;
+pub(super) mod piped;
+pub(super) mod slice;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -17,38 +21,38 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 
-use super::item::trust_listing;
+use self::piped::PipedPack;
+use self::slice::PackSlice;
+use super::context::CommandContext;
+use super::folder::item::trust_listing;
+use super::folder::plan::{Item, Plan, lasting_name};
 use super::node::{ActiveDownload, DownloadError};
-use super::piped_pack::PipedPack;
-use super::plan::{Item, Plan, lasting_name};
-use super::right::Wanted;
-use super::shared::Shared;
-use super::slice::Slice;
+use super::output::up_to_date::ExpectedContent;
 
 /// The limit on the packs that are being downloaded or written.
 const PACKS_AT_ONCE: usize = 12;
 /// The limit on the outputs that are read to judge whether a pack is worth its download.
 const MAX_SAMPLES: usize = 16;
 
-type Planned<'a> = (&'a PathBuf, &'a Item);
+type PlannedFile<'a> = (&'a PathBuf, &'a Item);
 /// A file that can be written or downloaded.
-pub(super) type Ready<'a> = (&'a PathBuf, &'a Item, Option<Slice>);
+pub(super) type ReadyFile<'a> = (&'a PathBuf, &'a Item, Option<PackSlice>);
 
 /// The files of a plan, in the order in which their downloads can begin.
-pub(super) struct Feed<'a> {
-    shared: &'a Shared,
+pub(super) struct FileQueue<'a> {
+    shared: &'a CommandContext,
     plan: &'a Plan,
     /// How many packs in a row have failed.
     failures: Arc<AtomicUsize>,
-    singles: VecDeque<Planned<'a>>,
-    waiting: VecDeque<Vec<(Planned<'a>, PackedFile)>>,
-    running: FuturesUnordered<BoxFuture<'a, Vec<Ready<'a>>>>,
-    arrived: VecDeque<std::vec::IntoIter<Ready<'a>>>,
+    singles: VecDeque<PlannedFile<'a>>,
+    waiting: VecDeque<Vec<(PlannedFile<'a>, PackedFile)>>,
+    running: FuturesUnordered<BoxFuture<'a, Vec<ReadyFile<'a>>>>,
+    arrived: VecDeque<std::vec::IntoIter<ReadyFile<'a>>>,
 }
 
-impl<'a> Feed<'a> {
+impl<'a> FileQueue<'a> {
     /// Without `uses_packs`, all files come one by one.
-    pub(super) fn new(shared: &'a Shared, plan: &'a Plan, uses_packs: bool) -> Self {
+    pub(super) fn new(shared: &'a CommandContext, plan: &'a Plan, uses_packs: bool) -> Self {
         let mut small = vec![Vec::new(); plan.bases.len()];
         let is_packed = |(index, (base, _)): (usize, &(Fetch, _))| {
             uses_packs && base.may_pack() && !plan.unconfirmed.contains(&index)
@@ -99,7 +103,7 @@ impl<'a> Feed<'a> {
     }
 
     /// The next file, unless all that are left wait for their packs.
-    pub(super) fn next(&mut self, cx: &mut Context<'_>) -> Option<Ready<'a>> {
+    pub(super) fn next(&mut self, cx: &mut Context<'_>) -> Option<ReadyFile<'a>> {
         while let Some(files) = self.arrived.front_mut() {
             if let Some(file) = files.next() {
                 return Some(file);
@@ -125,7 +129,7 @@ fn stamp_of(base: &Fetch, item: &Item, file: &PackedFile) -> Stamp {
 }
 
 /// Whether enough outputs are probably not those of the listed versions. Each file's own download decides.
-async fn lacks_enough(base: &Fetch, files: &[(Planned<'_>, PackedFile)]) -> bool {
+async fn lacks_enough(base: &Fetch, files: &[(PlannedFile<'_>, PackedFile)]) -> bool {
     let needed = files.len().div_ceil(WORTH_ONE_IN);
     let (mut lacking, mut unstamped) = (0, Vec::new());
     for ((path, item), file) in files {
@@ -143,7 +147,7 @@ async fn lacks_enough(base: &Fetch, files: &[(Planned<'_>, PackedFile)]) -> bool
     // Another tool may have written them, and their MD5 then shows that they are right.
     for alike in unstamped.chunks(unstamped.len().div_ceil(MAX_SAMPLES).max(1)) {
         let (path, item) = alike[0];
-        let wanted = Wanted::of_object(&item.entry);
+        let wanted = ExpectedContent::of_object(&item.entry);
         if !wanted.has_digest(path).await {
             lacking += alike.len();
         }
@@ -155,11 +159,11 @@ async fn lacks_enough(base: &Fetch, files: &[(Planned<'_>, PackedFile)]) -> bool
 }
 
 async fn bring<'a>(
-    shared: &'a Shared,
+    shared: &'a CommandContext,
     plan: &'a Plan,
     failures: Arc<AtomicUsize>,
-    files: Vec<(Planned<'a>, PackedFile)>,
-) -> Vec<Ready<'a>> {
+    files: Vec<(PlannedFile<'a>, PackedFile)>,
+) -> Vec<ReadyFile<'a>> {
     let base = &plan.bases[files[0].0.1.base].0;
     let is_worth = failures.load(Ordering::Relaxed) < MAX_FAILURES_IN_A_ROW
         && files.len() > 1
@@ -182,12 +186,12 @@ async fn bring<'a>(
 
 /// Returns no slices if the node has no use for the pack, and `None` if that has failed.
 async fn download(
-    shared: &Shared,
+    shared: &CommandContext,
     base: &Fetch,
     files: Vec<PackedFile>,
-    planned: &[Planned<'_>],
-) -> Option<Vec<Slice>> {
-    let mut request = shared.opener.open(base.clone()).await.ok()?.request;
+    planned: &[PlannedFile<'_>],
+) -> Option<Vec<PackSlice>> {
+    let mut request = shared.preparer.open(base.clone()).await.ok()?.request;
     let question = TakesPacks {
         request: request.clone(),
         files,
@@ -211,8 +215,8 @@ async fn download(
     if let Some(client) = download.into_client() {
         shared.idle.keep(client);
     }
-    let is_right = summary.note.is_none() && summary.bytes == lengths.iter().sum::<u64>();
-    let Some(pack) = started.filter(|_| is_right) else {
+    let is_up_to_date = summary.note.is_none() && summary.bytes == lengths.iter().sum::<u64>();
+    let Some(pack) = started.filter(|_| is_up_to_date) else {
         failed.add("the node could not confirm that the pack matches the listing".to_owned());
         return None;
     };
@@ -227,7 +231,7 @@ async fn download(
 
 /// Waits for the end of a pack's download. The descriptor that it returns is never a pipe.
 async fn follow(
-    shared: &Shared,
+    shared: &CommandContext,
     download: &mut ActiveDownload,
 ) -> anyhow::Result<(Option<Started>, GetSummary)> {
     let (mut started, mut piped) = (None, None);
@@ -268,7 +272,7 @@ fn slices(
     is_unchanged: impl Fn(usize) -> bool,
     mut all: GetSummary,
     mut saved: Option<u64>,
-) -> Vec<Slice> {
+) -> Vec<PackSlice> {
     let take = |from: &mut u64, most: u64| {
         let bytes = most.min(*from);
         *from -= bytes;
@@ -281,7 +285,7 @@ fn slices(
         let from_source = take(&mut all.from_source, fetched - from_peers);
         take(&mut all.from_cache, fetched - from_peers - from_source);
         end += bytes;
-        Slice {
+        PackSlice {
             pack: pack.clone(),
             offset: end - bytes,
             summary: GetSummary {

@@ -22,10 +22,10 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use url::Url;
 
-use super::{name, output};
+use super::output::{self, default_name};
 use crate::print;
 use figures::Figures;
-use stall::{Awaited, Stall};
+use stall::{Stall, WaitStep};
 use terminal::Terminal;
 
 /// The interval between updates of the display.
@@ -105,7 +105,7 @@ impl Progress {
     /// Begins a round of files, and shows the length of all if it is known.
     pub(super) fn show_total(&self, length: Option<u64>) {
         self.with(|display| (display.sum.length, display.figures.length) = (length, length));
-        self.waits_for(Awaited::Files);
+        self.waits_for(WaitStep::Files);
     }
 
     /// Takes a file that is not downloaded out of the sum.
@@ -121,7 +121,7 @@ impl Progress {
     pub(super) fn show_count(&self, done: usize, all: usize, is_growing: bool) {
         let more = if is_growing { "+" } else { "" };
         self.with(|it| it.name = format!("{} ({done} of {all}{more})", it.bare_name));
-        self.waits_for(Awaited::Files);
+        self.waits_for(WaitStep::Files);
     }
 
     /// Records `progress` for the next update.
@@ -157,7 +157,7 @@ impl Progress {
 
     /// Records that the download is looking for a node.
     pub(super) fn waits_for_node(&self) {
-        self.waits_for(Awaited::Node);
+        self.waits_for(WaitStep::Node);
     }
 
     /// Awaits the node's next `event` for `url`. Meanwhile `cell` explains the wait.
@@ -167,7 +167,7 @@ impl Progress {
         cell: WaitReasonCell,
         event: impl Future<Output = T>,
     ) -> T {
-        self.waits_for(Awaited::Data {
+        self.waits_for(WaitStep::Data {
             host: stall::server_of(url),
             cell: cell.clone(),
         });
@@ -189,9 +189,9 @@ impl Progress {
             self.with(|display| display.tick(Clock::now()));
         };
         self.waits_for(if self.part.is_some() {
-            Awaited::Files
+            WaitStep::Files
         } else {
-            Awaited::Output
+            WaitStep::Output
         });
         event
     }
@@ -209,10 +209,10 @@ impl Progress {
 
     /// Records that another program writes `output`.
     pub(super) fn waits_for_writer(&self, output: String) {
-        self.waits_for(Awaited::Writer(output));
+        self.waits_for(WaitStep::Writer(output));
     }
 
-    fn waits_for(&self, awaited: Awaited) {
+    fn waits_for(&self, awaited: WaitStep) {
         self.with(|display| display.stall = Stall::new(awaited, Clock::now()));
     }
 
@@ -249,7 +249,7 @@ impl Progress {
 impl Display {
     fn new(url: &Url, path: &Path) -> Self {
         let (is_stdout, now) = (output::is_stdout(path), Clock::now());
-        let in_url = name::of(url);
+        let in_url = default_name::of(url);
         let is_named = !is_stdout && path.parent() != Some(Path::new("/dev"));
         let name = path.file_name().filter(|_| is_named);
         let name = name.unwrap_or(in_url.as_os_str()).to_string_lossy();
@@ -266,7 +266,7 @@ impl Display {
                 .map_or(LINE_PERIOD, |_| FIRST_LINE_ON_TERMINAL),
             terminal,
             figures: Figures::new(now),
-            stall: Stall::new(Awaited::Node, now),
+            stall: Stall::new(WaitStep::Node, now),
             paused_until: now,
             last_line: now,
         }

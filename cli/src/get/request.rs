@@ -1,5 +1,9 @@
 //! Builds the request to the node from the arguments of `dfnode get`.
 
+pub(crate) mod for_jobs;
+pub(super) mod netrc;
+pub(crate) mod preparer;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -12,14 +16,13 @@ use dfnode_source::share::Address;
 use dfnode_source::supply::FILE_SCHEME;
 use url::Url;
 
-use super::netrc::{self, Login};
+use self::netrc::Login;
 use crate::args::{GetArgs, GetOptions, NetrcArgs, StoreArgs};
 use crate::checksum::Checksum;
 use crate::config::certificates;
 use crate::exit::{Exit, Failure};
-use crate::print;
-use crate::text_file;
 use crate::value_parsers::Header;
+use crate::{print, text_file};
 
 /// Builds the request for `url`. `options` are already merged with the configuration file.
 pub(super) fn build(args: &GetArgs, options: &GetOptions, url: &Url) -> Result<Fetch, Failure> {
@@ -223,8 +226,8 @@ fn take_login(url: &mut Url) -> Option<Login> {
     if url.username().is_empty() && url.password().is_none() {
         return None;
     }
-    let user = super::name::unescape(url.username());
-    let password = super::name::unescape(url.password().unwrap_or_default());
+    let user = super::output::default_name::unescape(url.username());
+    let password = super::output::default_name::unescape(url.password().unwrap_or_default());
     // These fail only for URLs without a host, which are refused earlier.
     let _ = url.set_username("");
     let _ = url.set_password(None);

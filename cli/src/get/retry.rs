@@ -8,8 +8,8 @@ use dfnode_source::{Pause, is_web};
 use tokio::time::sleep;
 use url::Url;
 
-use super::opener::Opened;
-use super::shared::Shared;
+use super::context::CommandContext;
+use super::request::preparer::ReadyRequest;
 use crate::exit::{Exit, Failure};
 
 /// How many attempts in a row may end without progress, although something was corrected for each.
@@ -54,8 +54,8 @@ impl Retries {
     /// With the explained `failure`, if no further attempt can fare better.
     pub(super) async fn after_failure(
         &mut self,
-        shared: &Shared,
-        (url, opened): (&Url, &Opened),
+        shared: &CommandContext,
+        (url, opened): (&Url, &ReadyRequest),
         failure: Failure,
         has_progressed: bool,
     ) -> Result<Option<Pause>, Failure> {

@@ -4,7 +4,7 @@ mod checks;
 mod packed;
 mod resume;
 mod small_files;
-mod turn;
+mod write_lock;
 
 use std::fs::File;
 use std::io;
@@ -23,16 +23,16 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
-use super::keep::Keep;
+use super::checksums::location::ChecksumLocation;
+use super::context::CommandContext;
 use super::node::{ActiveDownload, DownloadError};
-use super::opener::Opened;
+use super::output::change_check::ChangeCheck;
 use super::output::{Lock, Output, OutputError, hold, is_draft_lost};
+use super::packs::slice::PackSlice;
 use super::progress::Progress;
 use super::report::Report;
+use super::request::preparer::ReadyRequest;
 use super::retry::Retries;
-use super::shared::Shared;
-use super::slice::Slice;
-use super::sums_place::SumsPlace;
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::interrupted;
@@ -43,17 +43,17 @@ const GRACE: Duration = Duration::from_secs(5);
 /// A download with its output, progress display and report.
 #[derive(Debug)]
 pub(super) struct Session<'a> {
-    shared: &'a Shared,
+    shared: &'a CommandContext,
     request: Fetch,
     /// Where the file's checksum is published.
-    pub(super) sums: Option<SumsPlace>,
+    pub(super) sums: Option<ChecksumLocation>,
     /// The expected digest. This process checks it unless `request` names it.
     pub(super) checksum: Option<Checksum>,
     /// The digest that a hub lists, in hexadecimal.
     pub(super) listed_digest: Option<String>,
-    pub(super) keep: Option<Keep>,
+    pub(super) keep: Option<ChangeCheck>,
     /// The content, if it has come in a pack.
-    pub(super) slice: Option<Slice>,
+    pub(super) slice: Option<PackSlice>,
     output: Option<Output>,
     /// It comes after `output`, so that a draft is removed before the next writer begins.
     lock: Option<Lock>,
@@ -87,7 +87,12 @@ impl From<DownloadError> for Attempt {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(shared: &'a Shared, request: Fetch, path: &Path, progress: Progress) -> Self {
+    pub(super) fn new(
+        shared: &'a CommandContext,
+        request: Fetch,
+        path: &Path,
+        progress: Progress,
+    ) -> Self {
         Self {
             shared,
             report: Report::new(&request.url, path),
@@ -233,8 +238,8 @@ impl<'a> Session<'a> {
         Ok(request)
     }
 
-    async fn open(&self, request: Fetch) -> Result<Opened, Failure> {
-        let opening = Box::pin(self.shared.opener.open(request));
+    async fn open(&self, request: Fetch) -> Result<ReadyRequest, Failure> {
+        let opening = Box::pin(self.shared.preparer.open(request));
         self.stop
             .run_until_cancelled(opening)
             .await
@@ -310,7 +315,7 @@ impl<'a> Session<'a> {
                     file = self.own_checksum().is_some().then(|| started.file.clone());
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
-                    let stamp = self.keep.as_ref().and_then(Keep::stamp_to_put);
+                    let stamp = self.keep.as_ref().and_then(ChangeCheck::stamp_to_put);
                     let start = move |output: &mut Output| {
                         output.stamp = stamp;
                         output.start(&started)
@@ -364,7 +369,7 @@ impl<'a> Session<'a> {
         // The node takes no file for a task that has callers.
         drop(download);
         if let Some(path) = self.keep.as_ref().map(|it| it.destination.path.clone()) {
-            self.found_right(&path, length).await;
+            self.found_up_to_date(&path, length).await;
         }
         Ok(())
     }

@@ -18,13 +18,12 @@ use dfnode_source::share::{Address, Target as ShareTarget};
 use tokio::time::{Instant, sleep};
 use url::Url;
 
-use self::named::Named;
+use self::named::SharePath;
+use super::context::CommandContext;
 use super::file::one_file;
-use super::name;
-use super::output::{is_stdout, names_a_folder};
-use super::shared::Shared;
+use super::output::{default_name, is_stdout, names_a_folder};
 use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::print;
 
@@ -50,7 +49,10 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
         )
     };
     let url = only_share(args).ok_or_else(needs_name)?;
-    let output = args.output.clone().unwrap_or_else(|| name::of_folder(url));
+    let output = args
+        .output
+        .clone()
+        .unwrap_or_else(|| default_name::of_folder(url));
     let readings = named::readings(url)?;
     if args.share.watch {
         let is_name = matches!(readings[0].share, ShareTarget::Name(_));
@@ -77,8 +79,8 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
 /// Downloads the version that `named`, which is one of `readings`, means at present.
 async fn once(
     args: &GetArgs,
-    readings: &[Named],
-    named: &Named,
+    readings: &[SharePath],
+    named: &SharePath,
     output: PathBuf,
 ) -> Result<Exit, Failure> {
     let inside = &named.inside;
@@ -143,11 +145,11 @@ async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, F
     daemon(args).await?.call(request).await
 }
 
-async fn daemon(args: &GetArgs) -> Result<Steer, Failure> {
+async fn daemon(args: &GetArgs) -> Result<DaemonClient, Failure> {
     let data = DataDirArgs {
         data: args.node.data.clone(),
     };
-    let steer = Steer::of_anybody(&data, args.node.config.as_deref()).await;
+    let steer = DaemonClient::of_anybody(&data, args.node.config.as_deref()).await;
     let no_daemon = |Failure { exit, error }| {
         Failure::new(
             exit,
@@ -193,7 +195,7 @@ async fn download(
     // A watcher's output may be an earlier version that was a folder.
     let destination = match only_share(args) {
         Some(url) if !args.share.watch && is_output_a_folder(args) => {
-            Destination::new(destination.path.join(name::of_folder(url)), 1)
+            Destination::new(destination.path.join(default_name::of_folder(url)), 1)
         }
         Some(_) | None => destination,
     };
@@ -222,7 +224,7 @@ pub(crate) async fn cached_list(data: &Path, address: Address) -> Option<List> {
         data: Some(data.to_owned()),
         ..EmbeddedArgs::default()
     };
-    let shared = Shared::new(&StoreArgs::default(), &node, &GetOptions::default()).ok()?;
+    let shared = CommandContext::new(&StoreArgs::default(), &node, &GetOptions::default()).ok()?;
     let reading = folder::read_list(&shared, Fetch::new(address.url()), address);
     Box::pin(reading).await.ok()
 }

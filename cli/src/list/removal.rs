@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use super::{count_files, view};
 use crate::args::{DataDirArgs, RmArgs};
-use crate::client::{Steer, node};
+use crate::client::{DaemonClient, node};
 use crate::exit::{Exit, Failure};
-use crate::get::opener::Opener;
+use crate::get::request::preparer::RequestPreparer;
 use crate::print;
 
 const PIN_ADVICE: &str = "`dfnode unpin` ends a pin, `dfnode unshare` ends a share, and `dfnode block` removes even those; the files of a volume stay until its pods are deleted";
@@ -40,7 +40,7 @@ pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal
     let cluster = args.cluster;
     if cluster && let Some(removal) = remove_everywhere(args, what.clone()).await? {
         // A node without a daemon knows no names.
-        let steer = Steer::of_anybody(&args.data_dir, None).await?;
+        let steer = DaemonClient::of_anybody(&args.data_dir, None).await?;
         let known = match steer
             .call(ListHosts {
                 with_departed: true,
@@ -90,7 +90,7 @@ async fn remove_everywhere(
             TaskName::Url { url, filter, tag } => (url.into(), filter, tag),
             TaskName::Id(task) => (task.to_string(), Vec::new(), String::new()),
         };
-        let steer = Steer::new(&args.data_dir, &args.key, args.json).await?;
+        let steer = DaemonClient::new(&args.data_dir, &args.key, args.json).await?;
         return Ok(serde_json::from_value(
             steer.call(RemoveFile { name, filter, tag }).await?,
         )?);
@@ -116,13 +116,15 @@ pub(super) async fn remove_target(args: &RmArgs, target: &Target) -> Result<Remo
         ))
     };
     let name = match target.url() {
-        Some(url) => Box::pin(Opener::default().locate(url)).await?.into(),
+        Some(url) => Box::pin(RequestPreparer::default().locate(url))
+            .await?
+            .into(),
         None => target.key(),
     };
     if !args.cluster {
         return remove_here(args, name, target).await?.ok_or_else(too_old);
     }
-    let steer = Steer::new(&args.data_dir, &args.key, args.json).await?;
+    let steer = DaemonClient::new(&args.data_dir, &args.key, args.json).await?;
     let reply = steer
         .call(RemoveFile {
             name,

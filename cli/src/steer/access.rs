@@ -9,7 +9,7 @@ use dfnode_cluster::{Role, SecretKey, Signer as _};
 
 use super::format::{table_or, time};
 use crate::args::{AccessCommand, GrantedRole};
-use crate::client::{Steer, read_key};
+use crate::client::{DaemonClient, read_key};
 use crate::config::absolute;
 use crate::exit::{Exit, Failure};
 use crate::print;
@@ -44,7 +44,7 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
                 public_key,
                 seconds: expires.map(|span| span.0.as_secs()),
             };
-            let steer = Steer::of(&common).await?;
+            let steer = DaemonClient::of(&common).await?;
             let shown = steer.show(request, |granted| match &granted.token {
                 Some(token) => {
                     print::note(format!("{done}; no node keeps this token, so store it now"));
@@ -66,7 +66,7 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
             let text = |it: &Resigned| {
                 done + &lines(KEPT, &it.entries) + &lines("discarded", &it.discarded)
             };
-            Steer::of(&common)
+            DaemonClient::of(&common)
                 .await?
                 .show(RevokeRole { name, discard }, text)
                 .await
@@ -79,9 +79,9 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
                     lines("signed again", &it.entries)
                 }
             };
-            Steer::of(&common).await?.show(Adopt {}, text).await
+            DaemonClient::of(&common).await?.show(Adopt {}, text).await
         }
-        AccessCommand::List(common) => list(&Steer::of(&common).await?).await,
+        AccessCommand::List(common) => list(&DaemonClient::of(&common).await?).await,
     }
 }
 
@@ -104,7 +104,7 @@ fn new_key(file: &Path) -> Result<Exit, Failure> {
     print::line(key.public())
 }
 
-async fn list(steer: &Steer) -> Result<Exit, Failure> {
+async fn list(steer: &DaemonClient) -> Result<Exit, Failure> {
     let shown = steer.show(ListRoles {}, |keys| {
         if keys.iter().all(|key| key.role != Role::Admin.to_string()) {
             print::note("this host has no admin-key, so root on any member may do everything");

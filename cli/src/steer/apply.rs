@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{jobs, located, login_for_tag, progress};
 use crate::args::{ApplyArgs, JobArgs};
-use crate::client::{self, Steer};
+use crate::client::{self, DaemonClient};
 use crate::exit::{Exit, Failure};
 use crate::{print, signals};
 
@@ -103,7 +103,7 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
             failed = Box::pin(applier.watch()) => match failed? {},
         }
     }
-    let steer = Steer::new(&args.data_dir, &args.key, false).await?;
+    let steer = DaemonClient::new(&args.data_dir, &args.key, false).await?;
     let mut done = Box::pin(applier.apply(&steer)).await?;
     while let Some((index, outcome)) = applier.running.next().await {
         applier.note(index, outcome)?;
@@ -170,10 +170,10 @@ impl Applier<'_> {
     }
 
     /// Finds the node, once that has had the time to join its cluster.
-    async fn connect(&self) -> Result<Steer, Failure> {
+    async fn connect(&self) -> Result<DaemonClient, Failure> {
         let found = client::node(&self.args.data_dir).await;
         let (_, mut client) = found.map_err(|_| anyhow!("this host's node does not answer"))?;
-        let steer = Steer::new(&self.args.data_dir, &self.args.key, false).await?;
+        let steer = DaemonClient::new(&self.args.data_dir, &self.args.key, false).await?;
         if client.status().await?.uptime < JOIN_TIME {
             let hosts = steer.call(ListHosts::default()).await?;
             if hosts.iter().filter(|host| host.state == "alive").count() < 2 {
@@ -187,7 +187,7 @@ impl Applier<'_> {
     }
 
     /// Applies the file once, and prints the changes. It only queues the pins, so that a slow source holds up nothing else.
-    async fn apply(&mut self, steer: &Steer) -> Result<Applied, Failure> {
+    async fn apply(&mut self, steer: &DaemonClient) -> Result<Applied, Failure> {
         steer.check_trust()?;
         self.request.failing_pins = self.args.watch.then(|| self.faults().count() as u64);
         let done = steer.call(self.request.clone()).await?;
@@ -256,7 +256,7 @@ async fn secret_changed() {
 /// Starts a pin, and returns the line for the user.
 async fn start(args: &ApplyArgs, pin: &JobArgs, wish: StartWishedPin) -> Result<String, String> {
     let starting = async {
-        let steer = Steer::new(&args.data_dir, &args.key, false).await?;
+        let steer = DaemonClient::new(&args.data_dir, &args.key, false).await?;
         let wrap = |job| StartWishedPin {
             job,
             ..wish.clone()

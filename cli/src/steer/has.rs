@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::logins::with_advice;
 use crate::args::SteerArgs;
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::{get, print};
 
@@ -30,12 +30,12 @@ pub(super) async fn command(
         .parse()
         .map_or_else(|_| target.to_string(), |id: u32| format!("job {id}"));
     let located = match target.url() {
-        Some(url) => get::prepare::locate(url).await,
+        Some(url) => get::request::for_jobs::locate(url).await,
         None => None,
     };
     let name = located.map_or(name, String::from);
     if matches!(target, Target::Image(_))
-        && let Ok(steer) = Steer::of(common).await
+        && let Ok(steer) = DaemonClient::of(common).await
     {
         super::share::warn_of_namesakes(&steer, &[&name]).await;
     }
@@ -83,7 +83,7 @@ async fn ask(
     is_offline: bool,
     common: &SteerArgs,
 ) -> Result<HasReply, Failure> {
-    let (steer, none) = (Steer::of(common).await?, StoredLogin::default());
+    let (steer, none) = (DaemonClient::of(common).await?, StoredLogin::default());
     let stored = match name.parse() {
         Ok(Target::Image(image)) if steer.check_trust().is_ok() => match found {
             Some(stored) => &*stored,
@@ -91,7 +91,7 @@ async fn ask(
         },
         Ok(_) | Err(_) => &none,
     };
-    Box::pin(get::prepare::try_login(&steer, Some(name))).await;
+    Box::pin(get::request::for_jobs::try_login(&steer, Some(name))).await;
     let (name, login) = (name.to_owned(), stored.login.clone());
     let reply = steer
         .call(Has {

@@ -11,7 +11,7 @@ use super::format::{table_or, time};
 use super::logins::Logins;
 use super::{located, progress, share};
 use crate::args::{JobArgs, JobsArgs, PinArgs};
-use crate::client::{Steer, warn_of_old_hosts};
+use crate::client::{DaemonClient, warn_of_old_hosts};
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::print;
@@ -42,7 +42,7 @@ pub(super) fn request(args: &JobArgs, pin: Option<PinArgs>) -> StartJob {
 
 /// Starts the job `bare` with this user's credentials, by the command that `wrap` makes of it.
 pub(super) async fn submit<C>(
-    steer: &Steer,
+    steer: &DaemonClient,
     args: &JobArgs,
     bare: &StartJob,
     wrap: impl Fn(StartJob) -> C,
@@ -89,7 +89,7 @@ where
 
 /// Starts a preheat or a pin.
 pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, Failure> {
-    let steer = Steer::of(&args.common).await?;
+    let steer = DaemonClient::of(&args.common).await?;
     let bare = request(args, pin);
     let (job, logins) = submit::<StartJob>(&steer, args, &bare, |job| job).await?;
     for id in &job.replaced {
@@ -117,7 +117,7 @@ pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, 
 }
 
 pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
-    let steer = Steer::of(&args.common).await?;
+    let steer = DaemonClient::of(&args.common).await?;
     let job = match args.job {
         Some(job) => Some(Box::pin(located(job)).await),
         None => None,
@@ -139,7 +139,7 @@ pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
 }
 
 /// The jobs that this user may see, and whether those are all.
-async fn visible(steer: &Steer) -> Result<(Vec<JobView>, bool), Failure> {
+async fn visible(steer: &DaemonClient) -> Result<(Vec<JobView>, bool), Failure> {
     let jobs = steer.call(ListJobs {}).await?;
     // The list of roles needs the same right as the other jobs.
     let is_all = steer.call(ListRoles {}).await.is_ok();
@@ -152,7 +152,7 @@ async fn visible(steer: &Steer) -> Result<(Vec<JobView>, bool), Failure> {
 }
 
 /// Prints the jobs and shares with this name, or all.
-async fn show(steer: &Steer, name: Option<String>) -> Result<Exit, Failure> {
+async fn show(steer: &DaemonClient, name: Option<String>) -> Result<Exit, Failure> {
     let jobs = match name.clone() {
         Some(job) => steer
             .call(ShowJob { job })

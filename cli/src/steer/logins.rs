@@ -13,15 +13,15 @@ use dfnode_node::get::GetError;
 use url::Url;
 
 use crate::args::JobArgs;
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
-use crate::get::opener::{Opened, quoted};
+use crate::get::request::preparer::{ReadyRequest, quoted};
 use crate::{get, print, value_parsers};
 
 /// The credentials, by the names as they were typed.
 pub(super) struct Logins {
     images: BTreeMap<String, (ImageName, StoredLogin)>,
-    urls: BTreeMap<String, Opened>,
+    urls: BTreeMap<String, ReadyRequest>,
 }
 
 impl Logins {
@@ -40,7 +40,7 @@ impl Logins {
                 names.push(name.clone());
             }
         }
-        let opened = get::prepare::for_job(args, urls).await?;
+        let opened = get::request::for_jobs::for_job(args, urls).await?;
         let urls = names.into_iter().zip(opened).collect();
         Ok(Self { images, urls })
     }
@@ -71,7 +71,7 @@ impl Logins {
     }
 
     /// Asks the node for the reason of the store or hub whose file is named in the message of a failure.
-    async fn reason(&self, steer: &Steer, failure: &str) -> Option<String> {
+    async fn reason(&self, steer: &DaemonClient, failure: &str) -> Option<String> {
         let name = failure.split(' ').find(|it| it.contains("://"))?;
         let name: Url = name.strip_suffix(':')?.parse().ok()?;
         for opened in self.urls.values() {
@@ -91,7 +91,7 @@ impl Logins {
     }
 
     /// Adds the source's reason and advice to a failure.
-    pub(super) async fn explain(&self, steer: &Steer, mut failure: Failure) -> Failure {
+    pub(super) async fn explain(&self, steer: &DaemonClient, mut failure: Failure) -> Failure {
         let reason = Box::pin(self.reason(steer, &failure.error.to_string())).await;
         let with_reason = |failure: Failure| match &reason {
             Some(reason) => Failure::new(
@@ -110,7 +110,7 @@ impl Logins {
             }
             return with_advice(failure, login);
         }
-        let printed = |it: &Opened| Target::of_url(&it.request.url, false).to_string();
+        let printed = |it: &ReadyRequest| Target::of_url(&it.request.url, false).to_string();
         let Some(opened) = self
             .urls
             .values()

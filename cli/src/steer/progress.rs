@@ -9,7 +9,7 @@ use dfnode_view::counted;
 use tokio::time::{Instant, sleep};
 
 use super::format::{table_or, time};
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::{print, signals};
@@ -172,7 +172,7 @@ impl Lines {
 }
 
 /// Shows the progress until the job has come to rest. With `--json` that is one object on each line.
-pub(super) async fn wait(steer: &Steer, job: JobView) -> Result<Exit, Failure> {
+pub(super) async fn wait(steer: &DaemonClient, job: JobView) -> Result<Exit, Failure> {
     let (id, ended_unix_ms) = (job.id, job.ended_unix_ms);
     let was_unconfirmed = job.unconfirmed;
     let lines = if steer.is_json {

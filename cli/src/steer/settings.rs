@@ -7,7 +7,7 @@ use dfnode_cluster::commands::settings::{
 
 use super::format::table_or;
 use crate::args::{SettingArgs, SteerArgs};
-use crate::client::{Steer, node_of, warn_of_old_hosts};
+use crate::client::{DaemonClient, node_of, warn_of_old_hosts};
 use crate::config::Settings;
 use crate::data_dir::{DataDir, connect_if_trusted};
 use crate::exit::{Exit, Failure};
@@ -43,13 +43,13 @@ pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {
 }
 
 /// Finds the daemon, whose folder `--config` may name.
-async fn steer_of(args: &SettingArgs) -> Result<Steer, Failure> {
+async fn steer_of(args: &SettingArgs) -> Result<DaemonClient, Failure> {
     let mut common = args.common.clone();
     if let Some(config) = args.config.as_deref() {
         let (found, _) = node_of(&common.data_dir, Some(config)).await?;
         common.data_dir.data = Some(found.folder().to_owned());
     }
-    Steer::of(&common).await
+    DaemonClient::of(&common).await
 }
 
 fn only_setting(args: &SettingArgs) -> Result<&str, Failure> {
@@ -60,7 +60,7 @@ fn only_setting(args: &SettingArgs) -> Result<&str, Failure> {
 }
 
 pub(crate) async fn list(args: SteerArgs) -> Result<Exit, Failure> {
-    let steer = Steer::of(&args).await?;
+    let steer = DaemonClient::of(&args).await?;
     let shown = steer.show(ListSettings {}, |settings| {
         let rows = settings.iter().map(|it| {
             [

@@ -13,7 +13,7 @@ use super::keyboard::Keyboard;
 use super::screen::{Part, screen};
 use super::{download, line, overview, rate};
 use crate::args::SteerArgs;
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::{print, signals};
 
@@ -28,7 +28,7 @@ const STEPS: usize = 48;
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
-    let steer = Steer::of(args).await?;
+    let steer = DaemonClient::of(args).await?;
     if args.json {
         return print::json(&steer.call(ShowCluster::default()).await?);
     }
@@ -49,7 +49,7 @@ pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
 }
 
 async fn watch(
-    steer: &Steer,
+    steer: &DaemonClient,
     keyboard: &Keyboard,
     (mut parts, mut pause): (Vec<Part>, Duration),
 ) -> Result<Exit, Failure> {
@@ -75,7 +75,7 @@ async fn watch(
 }
 
 /// The page, and how long it is good.
-async fn page(steer: &Steer) -> Result<(Vec<Part>, Duration), Failure> {
+async fn page(steer: &DaemonClient) -> Result<(Vec<Part>, Duration), Failure> {
     let cluster = steer.call(ShowCluster::default()).await?;
     let mut parts = vec![
         Part::Prose(overview::summary(&cluster)),

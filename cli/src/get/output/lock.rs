@@ -60,7 +60,7 @@ pub(in crate::get) struct Lock {
 
 /// The outcome of asking for a lock.
 #[derive(Debug)]
-pub(in crate::get) enum Turn<T> {
+pub(in crate::get) enum LockOutcome<T> {
     /// This command may write. Without a lock, the folder allows none.
     Ours(Option<T>),
     Theirs,
@@ -107,9 +107,9 @@ impl Waiter {
     }
 
     /// Asks once. It takes over from a dead writer, and removes that writer's drafts.
-    pub(in crate::get) fn ask(&mut self) -> Turn<Lock> {
+    pub(in crate::get) fn ask(&mut self) -> LockOutcome<Lock> {
         let earlier = self.watched.take();
-        let turn = self.try_take().unwrap_or(Turn::Ours(None));
+        let turn = self.try_take().unwrap_or(LockOutcome::Ours(None));
         let mut mark = Mark::default();
         if earlier.is_some_and(|it| it.read_exact_at(&mut mark, MARK_OFFSET).is_ok()) {
             self.mark = Some(mark);
@@ -121,7 +121,7 @@ impl Waiter {
         folder_of(&self.output).join(&self.name)
     }
 
-    fn try_take(&mut self) -> Option<Turn<Lock>> {
+    fn try_take(&mut self) -> Option<LockOutcome<Lock>> {
         let can = Abilities::of(folder_of(&self.output));
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let folder = open(folder_of(&self.output), flags, Mode::empty()).ok();
@@ -139,9 +139,9 @@ impl Waiter {
             Ok(file) => {
                 let mut lock = Lock::new(folder, &self.name, file);
                 lock.leftover = leftover;
-                Some(Turn::Ours(Some(lock)))
+                Some(LockOutcome::Ours(Some(lock)))
             }
-            Err(Errno::EXIST) => Some(Turn::Theirs),
+            Err(Errno::EXIST) => Some(LockOutcome::Theirs),
             Err(_) => None,
         }
     }
@@ -302,8 +302,8 @@ mod tests {
 
     fn take(waiter: &mut Waiter) -> Lock {
         match waiter.ask() {
-            Turn::Ours(Some(lock)) => lock,
-            other @ (Turn::Ours(None) | Turn::Theirs) => panic!("{other:?}"),
+            LockOutcome::Ours(Some(lock)) => lock,
+            other @ (LockOutcome::Ours(None) | LockOutcome::Theirs) => panic!("{other:?}"),
         }
     }
 
@@ -312,7 +312,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [mut first, mut second] = [(); 2].map(|()| Waiter::new(&folder.path().join("out")));
         let lock = take(&mut first);
-        assert!(matches!(second.ask(), Turn::Theirs));
+        assert!(matches!(second.ask(), LockOutcome::Theirs));
         lock.leave(&[7; 32]);
         drop(lock);
         drop(take(&mut second));
@@ -331,7 +331,7 @@ mod tests {
             hidden::create(&out).unwrap().1.keep();
             fs::write(waiter.path(), kernel).unwrap();
             if kernel != *KERNEL {
-                assert!(matches!(waiter.ask(), Turn::Theirs) && count() == 3);
+                assert!(matches!(waiter.ask(), LockOutcome::Theirs) && count() == 3);
                 let file = File::open(waiter.path()).unwrap();
                 file.set_modified(std::time::UNIX_EPOCH).unwrap();
             }
@@ -361,7 +361,7 @@ mod tests {
             folder.path().join("target"),
         );
         symlink(&target, waiter.path()).unwrap();
-        assert!(matches!(waiter.ask(), Turn::Ours(None)) && !target.exists());
+        assert!(matches!(waiter.ask(), LockOutcome::Ours(None)) && !target.exists());
         if !rustix::process::geteuid().is_root() {
             return dfnode_testkit::skip::skip_unless_ci("needs root");
         }
@@ -369,6 +369,6 @@ mod tests {
         let planted = File::create(waiter.path()).unwrap();
         planted.lock().unwrap();
         chown(waiter.path(), Some(4321), None).unwrap();
-        assert!(matches!(waiter.ask(), Turn::Ours(None)));
+        assert!(matches!(waiter.ask(), LockOutcome::Ours(None)));
     }
 }

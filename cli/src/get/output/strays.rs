@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::lock::{ENDING, MAX_UNLOCKED_BYTES};
 use super::{folder_of, hidden, symlinks};
-use crate::get::plan::Plan;
+use crate::get::folder::plan::Plan;
 
 /// How long a draft must stay.
 const LIFETIME: Duration = Duration::from_secs(1);

@@ -356,13 +356,13 @@ fn a_stream_fails_after_writing_corrupt_bytes() {
 #[test]
 fn a_complete_stream_is_verified_after_a_restart() {
     let folder = TempDir::new().unwrap();
-    for (written, is_right) in [(&b"01x3456789"[..], false), (CONTENT, true)] {
+    for (written, is_up_to_date) in [(&b"01x3456789"[..], false), (CONTENT, true)] {
         let (mut output, _reader) = pipe(&folder);
         output.start(&started(&folder, written, 1)).unwrap();
         output.advance(&progress(0..10, 10)).unwrap();
         output.restart();
         output.start(&started(&folder, CONTENT, 1)).unwrap();
-        assert_eq!(output.finish(&summary(10)).is_ok(), is_right);
+        assert_eq!(output.finish(&summary(10)).is_ok(), is_up_to_date);
     }
 }
 

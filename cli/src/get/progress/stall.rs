@@ -21,7 +21,7 @@ const MIN_SILENCE: Duration = Duration::from_secs(4);
 
 /// The step that a download is in.
 #[derive(Debug)]
-pub(super) enum Awaited {
+pub(super) enum WaitStep {
     /// A node has to start, or to accept the request.
     Node,
     /// The node has to deliver more of a file from `host`.
@@ -37,14 +37,14 @@ pub(super) enum Awaited {
 /// One wait, and what the user was told about it.
 #[derive(Debug)]
 pub(super) struct Stall {
-    awaited: Awaited,
+    awaited: WaitStep,
     since: Now,
     next_message: Duration,
     reported_attempt: u32,
 }
 
 impl Stall {
-    pub(super) const fn new(awaited: Awaited, since: Now) -> Self {
+    pub(super) const fn new(awaited: WaitStep, since: Now) -> Self {
         Self {
             awaited,
             since,
@@ -54,7 +54,7 @@ impl Stall {
     }
 
     pub(super) fn is_output_blocked(&self, now: Now) -> bool {
-        matches!(self.awaited, Awaited::Output) && now.saturating_since(self.since) >= BRIEF
+        matches!(self.awaited, WaitStep::Output) && now.saturating_since(self.since) >= BRIEF
     }
 
     /// Returns a message if one is due.
@@ -73,21 +73,21 @@ impl Stall {
         let waited = Duration::from_secs(seconds);
         self.next_message = waited + waited.min(MAX_INTERVAL);
         Some(match &self.awaited {
-            Awaited::Node => format!("waiting for this host's node to answer ({seconds} s)"),
-            Awaited::Files => format!("waiting for the remaining files ({seconds} s)"),
-            Awaited::Writer(output) => format!(
+            WaitStep::Node => format!("waiting for this host's node to answer ({seconds} s)"),
+            WaitStep::Files => format!("waiting for the remaining files ({seconds} s)"),
+            WaitStep::Writer(output) => format!(
                 "still waiting for another program that writes {output} ({seconds} s); if you have suspended it, resume or end it"
             ),
-            Awaited::Output => format!("waiting for the output to be written ({seconds} s)"),
-            Awaited::Data { .. } if figures.length == Some(figures.done) => {
+            WaitStep::Output => format!("waiting for the output to be written ({seconds} s)"),
+            WaitStep::Data { .. } if figures.length == Some(figures.done) => {
                 format!("all bytes have arrived; waiting for their verification ({seconds} s)")
             }
-            Awaited::Data { host, cell } => explain(host, seconds, cell.get(), cell.source()),
+            WaitStep::Data { host, cell } => explain(host, seconds, cell.get(), cell.source()),
         })
     }
 
     fn unreported_retry(&self) -> Option<Retry> {
-        let Awaited::Data { cell, .. } = &self.awaited else {
+        let WaitStep::Data { cell, .. } = &self.awaited else {
             return None;
         };
         let retry = cell.source()?.retry?;
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn messages_come_with_bounded_backoff() {
         let at = |second: u64| Now::from_micros(second * 1_000_000);
-        let mut stall = Stall::new(Awaited::Node, at(0));
+        let mut stall = Stall::new(WaitStep::Node, at(0));
         let is_due = |second: &u64| stall.message(at(*second), &Figures::default()).is_some();
         let due: Vec<_> = (0..210).filter(is_due).collect();
         assert_eq!(due, [5, 10, 20, 40, 80, 140, 200]);

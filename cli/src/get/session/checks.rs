@@ -11,8 +11,8 @@ use dfnode_source::hubs::{Place, is_hash};
 use super::{Attempt, Session};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
+use crate::get::folder::{listed_files, listing};
 use crate::get::output::{Output, is_stdout};
-use crate::get::{listed, listing};
 use crate::interrupt::interrupted;
 use crate::print;
 
@@ -38,7 +38,8 @@ impl Session<'_> {
             .await?;
             return Err(Attempt::Outdated);
         }
-        let checking = listed::check_change(self.shared, self.request.clone(), &entry, summary);
+        let checking =
+            listed_files::check_change(self.shared, self.request.clone(), &entry, summary);
         let checked = self.stop.run_until_cancelled(checking).await;
         checked
             .unwrap_or_else(|| Err(interrupted()))
@@ -67,9 +68,11 @@ impl Session<'_> {
         if let (Some(path), [entry], true) = (path, &page.entries[..], meaning.may_be_outdated)
             && !is_stdout(&path)
             && self.request.range.is_none()
-            && listed::differs(&path, entry).await
+            && listed_files::differs(&path, entry).await
         {
-            return Err(Attempt::Failed(listed::not_overwritten(&path, &meaning)));
+            return Err(Attempt::Failed(listed_files::not_overwritten(
+                &path, &meaning,
+            )));
         }
         Ok(())
     }

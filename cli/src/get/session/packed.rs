@@ -4,11 +4,11 @@ use dfnode_node::get::GetProgress;
 
 use super::{Attempt, Session};
 use crate::exit::{Exit, Failure};
-use crate::get::slice::Slice;
+use crate::get::packs::slice::PackSlice;
 
 impl Session<'_> {
     /// Returns `None` if the file must be downloaded after all, which also reports a fault of the output.
-    pub(super) async fn write_slice(&mut self, slice: Slice) -> Option<Result<Exit, Failure>> {
+    pub(super) async fn write_slice(&mut self, slice: PackSlice) -> Option<Result<Exit, Failure>> {
         let (keep, output) = (self.keep.as_mut()?, self.output.as_mut()?);
         if !output.is_file() || keep.holds(keep.expected?).ok()? {
             return None;
@@ -24,8 +24,8 @@ impl Session<'_> {
         }
     }
 
-    async fn copy(&mut self, slice: Slice) -> Result<(), Attempt> {
-        let Slice {
+    async fn copy(&mut self, slice: PackSlice) -> Result<(), Attempt> {
+        let PackSlice {
             pack,
             offset,
             summary,

@@ -4,7 +4,7 @@ use dfnode_node::get::Fetch;
 
 use super::Session;
 use crate::exit::{Exit, Failure};
-use crate::get::offer;
+use crate::get::node::output_offer;
 use crate::get::output::Output;
 
 /// A node that stops has the time to copy a draft with fewer bytes into its cache.
@@ -37,7 +37,7 @@ impl Session<'_> {
         if let Some(leftover) = own.or(of_others)
             && let Some(path) = leftover.path()
             && self
-                .unless_stopped(Box::pin(offer::draft(self.shared, request, path)))
+                .unless_stopped(Box::pin(output_offer::draft(self.shared, request, path)))
                 .await?
             && let Some(output) = &mut self.output
         {

@@ -13,20 +13,23 @@ use url::Url;
 use super::{Session, interrupted, next_event};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, Failure};
-use crate::get::name::unescape;
+use crate::get::checksums::file::{MAX_SUMS_BYTES, find};
+use crate::get::checksums::location::{self, ChecksumLocation};
 use crate::get::node::DownloadError;
 use crate::get::output::PipeReader;
+use crate::get::output::default_name::unescape;
 use crate::get::retry::Retries;
-use crate::get::sums::{MAX_SUMS_BYTES, find};
-use crate::get::sums_place::{self, SumsPlace};
 
 impl Session<'_> {
     /// Looks up the expected digest in the checksum file.
-    pub(super) async fn find_digest(&mut self, sums: SumsPlace) -> Result<Checksum, Failure> {
+    pub(super) async fn find_digest(
+        &mut self,
+        sums: ChecksumLocation,
+    ) -> Result<Checksum, Failure> {
         let (url, path) = match sums {
-            SumsPlace::Local(path) => return self.local_digest(&path).await,
-            SumsPlace::Remote(url) => return self.remote_digest(&url).await,
-            SumsPlace::Either(url, path) => (url, path),
+            ChecksumLocation::Local(path) => return self.local_digest(&path).await,
+            ChecksumLocation::Remote(url) => return self.remote_digest(&url).await,
+            ChecksumLocation::Either(url, path) => (url, path),
         };
         let name = path.display();
         match self.remote_digest(&url).await {
@@ -46,7 +49,7 @@ impl Session<'_> {
     async fn local_digest(&self, path: &Path) -> Result<Checksum, Failure> {
         let owned = path.to_owned();
         // The file may be a pipe that blocks.
-        let reading = spawn_blocking(move || sums_place::read(&owned));
+        let reading = spawn_blocking(move || location::read(&owned));
         let read = self
             .stop
             .run_until_cancelled(reading)

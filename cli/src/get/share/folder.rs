@@ -19,14 +19,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, Failure};
-use crate::get::dry_run::print_files;
+use crate::get::context::{CommandContext, options};
 use crate::get::file::{ignore_broken_pipe, print_report};
+use crate::get::folder::dry_run::print_files;
 use crate::get::output::{Output, hold, is_stdout};
 use crate::get::progress::Progress;
 use crate::get::report::Report;
 use crate::get::request;
 use crate::get::session::{self, Session, exit_of};
-use crate::get::shared::{Shared, options};
 use crate::interrupt::{interrupted, interruptible};
 use crate::print;
 
@@ -39,7 +39,7 @@ const LOCK_PERIOD: Duration = Duration::from_millis(50);
 
 /// The download of one version.
 struct Version<'a> {
-    shared: &'a Shared,
+    shared: &'a CommandContext,
     args: &'a GetArgs,
     template: Fetch,
     address: Address,
@@ -63,7 +63,7 @@ pub(super) async fn download(
         ));
     }
     let (shared, began) = (
-        Shared::new(&args.store, &args.node, &options)?,
+        CommandContext::new(&args.store, &args.node, &options)?,
         Clock::now(),
     );
     let is_json = options.json == Some(true);
@@ -118,7 +118,7 @@ async fn limited<T>(
 
 /// Downloads and checks the list of the folder at `address`.
 pub(super) async fn read_list(
-    shared: &Shared,
+    shared: &CommandContext,
     request: Fetch,
     address: Address,
 ) -> Result<List, Failure> {

@@ -22,13 +22,13 @@ const LIST_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// One way to read a URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Named {
+pub(super) struct SharePath {
     pub(super) share: Target,
     /// Empty for the whole share.
     pub(super) inside: PathBuf,
 }
 
-impl Named {
+impl SharePath {
     fn new(share: Target, escaped: &str) -> Self {
         let inside = OsString::from_vec(percent_decode_str(escaped).collect()).into();
         Self { share, inside }
@@ -41,13 +41,13 @@ impl Named {
 }
 
 /// The ways to read `url`, the longest name first. There is at least one, and only one if `//` ends the name.
-pub(super) fn readings(url: &Url) -> Result<Vec<Named>, Failure> {
+pub(super) fn readings(url: &Url) -> Result<Vec<SharePath>, Failure> {
     let (text, query) = (&url[..Position::AfterPath], &url[Position::AfterPath..]);
     let start = url[..Position::BeforePath].len();
     if let Some((front, rest)) = url.path().split_once("//")
         && let Ok(share) = format!("{}{front}/{query}", &text[..start]).parse::<Target>()
     {
-        return Ok(vec![Named::new(share, rest)]);
+        return Ok(vec![SharePath::new(share, rest)]);
     }
     // A share is read with the `/` that follows it, which marks an address as a folder's.
     let slashes = url.path().trim_end_matches('/').rmatch_indices('/');
@@ -56,7 +56,7 @@ pub(super) fn readings(url: &Url) -> Result<Vec<Named>, Failure> {
     for end in std::iter::once(text.len()).chain(ends) {
         let (front, rest) = text.split_at(end);
         match format!("{front}{query}").parse::<Target>() {
-            Ok(share) => all.push(Named::new(share, rest)),
+            Ok(share) => all.push(SharePath::new(share, rest)),
             Err(why) => fault = fault.or(Some(why)),
         }
     }
@@ -67,7 +67,7 @@ pub(super) fn readings(url: &Url) -> Result<Vec<Named>, Failure> {
 }
 
 /// The longest of `readings` whose name somebody owns, or else the longest of all.
-pub(super) async fn choose<'a>(args: &GetArgs, readings: &'a [Named]) -> &'a Named {
+pub(super) async fn choose<'a>(args: &GetArgs, readings: &'a [SharePath]) -> &'a SharePath {
     for reading in readings {
         let Some(versions) = known(args, reading).await else {
             // The download reports what is wrong with it.
@@ -81,7 +81,7 @@ pub(super) async fn choose<'a>(args: &GetArgs, readings: &'a [Named]) -> &'a Nam
 }
 
 /// The versions of a name, which has none if it is free. Returns `None` if it is reserved, or the node cannot say.
-async fn known(args: &GetArgs, reading: &Named) -> Option<Vec<ShareVersion>> {
+async fn known(args: &GetArgs, reading: &SharePath) -> Option<Vec<ShareVersion>> {
     // `icon@2x.png` is a file unless the name before the `@` is in use.
     let url = reading.share.url();
     let name = url.as_str().split('@').next()?.parse().ok()?;
@@ -92,8 +92,8 @@ async fn known(args: &GetArgs, reading: &Named) -> Option<Vec<ShareVersion>> {
 /// either of the two may be a stranger's.
 pub(super) async fn check_unambiguous(
     args: &GetArgs,
-    readings: &[Named],
-    chosen: &Named,
+    readings: &[SharePath],
+    chosen: &SharePath,
     owner: Option<&ShareOwner>,
 ) -> Result<(), Failure> {
     let (Some(owner), Some(at)) = (owner, readings.iter().position(|it| it == chosen)) else {

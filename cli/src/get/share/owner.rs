@@ -24,7 +24,7 @@ pub(super) struct FirstOwner {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct SavedOwner {
     url: String,
     owner: ShareOwner,
 }
@@ -72,7 +72,7 @@ impl FirstOwner {
             return;
         }
         self.owner = Some(owner.clone());
-        let saved = Saved {
+        let saved = SavedOwner {
             url: self.url.clone(),
             owner: owner.clone(),
         };
@@ -85,11 +85,11 @@ impl FirstOwner {
     }
 }
 
-fn write(path: &Path, saved: &Saved) -> io::Result<()> {
+fn write(path: &Path, saved: &SavedOwner) -> io::Result<()> {
     private_file::replace(&std::path::absolute(path)?, &serde_json::to_vec(saved)?)
 }
 
-fn read(path: &Path) -> io::Result<Option<Saved>> {
+fn read(path: &Path) -> io::Result<Option<SavedOwner>> {
     if fs::symlink_metadata(path).is_err() {
         return Ok(None);
     }

@@ -11,12 +11,12 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
 use url::Url;
 
-use super::named::{Named, check_unambiguous, choose};
+use super::named::{SharePath, check_unambiguous, choose};
 use super::owner::FirstOwner;
 use super::{download, find};
 use crate::args::GetArgs;
 use crate::exit::{Exit, Failure};
-use crate::get::shared::options;
+use crate::get::context::options;
 use crate::interrupt::interrupted;
 use crate::{print, signals};
 
@@ -25,8 +25,8 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 
 struct Watcher<'a> {
     args: &'a GetArgs,
-    readings: &'a [Named],
-    named: &'a Named,
+    readings: &'a [SharePath],
+    named: &'a SharePath,
     output: &'a Path,
     /// The version that the name meant last.
     seen: Option<Address>,
@@ -40,7 +40,7 @@ struct Watcher<'a> {
 pub(super) async fn run(
     args: &GetArgs,
     url: &Url,
-    readings: &[Named],
+    readings: &[SharePath],
     output: &Path,
 ) -> Result<Exit, Failure> {
     let is_guarded = args.share.exec.is_some() && !args.share.any_owner;

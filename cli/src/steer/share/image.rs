@@ -17,9 +17,9 @@ use dfnode_view::counted;
 use super::ENDED;
 use super::archive::{Blob, Files, bad};
 use super::import::Image;
-use super::sharer::{Sharer, part_of};
+use super::sharer::{ShareUploader, part_of};
 use crate::args::ShareArgs;
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::print;
@@ -28,7 +28,7 @@ use crate::steer::progress;
 
 /// `name` is that of the image's share.
 pub(super) async fn share(args: &ShareArgs, name: &Name) -> Result<Exit, Failure> {
-    let steer = Steer::of(&args.common).await?;
+    let steer = DaemonClient::of(&args.common).await?;
     steer.check_trust()?;
     let asked = args.ttl.as_ref().map(|it| it.0);
     let question = CheckImage {
@@ -62,7 +62,7 @@ pub(super) async fn share(args: &ShareArgs, name: &Name) -> Result<Exit, Failure
 }
 
 /// Warns if the name of an image at Docker Hub is also that of a shared image, whose registry the user may have left out.
-pub(crate) async fn warn_of_namesakes(steer: &Steer, names: &[impl AsRef<str>]) {
+pub(crate) async fn warn_of_namesakes(steer: &DaemonClient, names: &[impl AsRef<str>]) {
     for name in names.iter().map(AsRef::as_ref) {
         let parse = |text: &str| text.parse::<ImageName>().ok();
         let at_hub = parse(name).filter(|it| it.registry() == DOCKER_HUB);
@@ -86,13 +86,13 @@ fn join<'a>(platforms: impl IntoIterator<Item = &'a String>) -> String {
 /// Has the cache copy each file as a part of its own, which all images with that layer then have in common. Returns the
 /// folder's list and its parts.
 async fn offer(
-    steer: &Steer,
+    steer: &DaemonClient,
     args: &ShareArgs,
     files: &BTreeMap<String, Rc<Blob>>,
 ) -> Result<Vec<SharedPart>, Failure> {
     let bytes = files.values().map(|it| it.length).sum();
     // Without a name, no earlier version makes room.
-    let sharer = Sharer::new(steer, None, None, bytes);
+    let sharer = ShareUploader::new(steer, None, None, bytes);
     sharer.will_copy(bytes);
     let mut parts = BTreeMap::new();
     for (path, blob) in files {
@@ -115,7 +115,7 @@ async fn offer(
 
 /// Says who can pull the image, waits for its replicas, and prints its name.
 async fn report(
-    steer: &Steer,
+    steer: &DaemonClient,
     args: &ShareArgs,
     id: u32,
     platforms: &str,

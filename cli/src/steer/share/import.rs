@@ -47,12 +47,12 @@ pub(super) struct Image {
 }
 
 /// An image, or the digest of a part that the archive lacks.
-type Found = Result<Image, String>;
+type FoundImage = Result<Image, String>;
 
 /// An entry of `manifest.json`.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Saved {
+struct DockerManifestEntry {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Option<Vec<String>>,
@@ -75,7 +75,9 @@ impl Image {
         let listed: Vec<_> = listed.filter(|it| subject(it).is_none()).collect();
         let found = if !listed.is_empty() {
             reader.of_layout(&listed, name)?
-        } else if let Some(saved) = reader.parse_file::<Vec<Saved>>("manifest.json")? {
+        } else if let Some(saved) =
+            reader.parse_file::<Vec<DockerManifestEntry>>("manifest.json")?
+        {
             reader.of_older_archive(&saved, name)?
         } else {
             return Err(bad(format!(
@@ -174,7 +176,7 @@ impl Reader {
         Ok(Ok(blob))
     }
 
-    fn of_layout(&mut self, listed: &[&Value], name: &str) -> Result<Found, Failure> {
+    fn of_layout(&mut self, listed: &[&Value], name: &str) -> Result<FoundImage, Failure> {
         let names = |it: &&Value| {
             let names = NAMES
                 .iter()
@@ -191,7 +193,7 @@ impl Reader {
         }
     }
 
-    fn walk(&mut self, descriptor: &Value, depth: usize) -> Result<Found, Failure> {
+    fn walk(&mut self, descriptor: &Value, depth: usize) -> Result<FoundImage, Failure> {
         let blob = match self.blob(descriptor)? {
             Ok(blob) => blob,
             Err(digest) => return Ok(Err(digest)),
@@ -224,7 +226,7 @@ impl Reader {
         mut index: Value,
         descriptor: Value,
         depth: usize,
-    ) -> Result<Found, Failure> {
+    ) -> Result<FoundImage, Failure> {
         if depth >= MAX_DEPTH {
             return Err(bad("the image's indexes are nested too deeply"));
         }
@@ -264,8 +266,14 @@ impl Reader {
     }
 
     /// Such an archive has no manifest, and only its configuration has the digests of the layers.
-    fn of_older_archive(&mut self, all: &[Saved], name: &str) -> Result<Found, Failure> {
-        let names = |it: &Saved| (it.config.clone(), it.repo_tags.clone().unwrap_or_default());
+    fn of_older_archive(
+        &mut self,
+        all: &[DockerManifestEntry],
+        name: &str,
+    ) -> Result<FoundImage, Failure> {
+        let names = |it: &DockerManifestEntry| {
+            (it.config.clone(), it.repo_tags.clone().unwrap_or_default())
+        };
         let [saved] = choose(all, names, name)?[..] else {
             return Err(ambiguous(&[]));
         };

@@ -22,11 +22,11 @@ use dfnode_content::share::Tree;
 use dfnode_source::share::{Address, Key, Name};
 
 pub(super) use self::image::warn_of_namesakes;
-use self::sharer::{Sharer, unreadable};
+use self::sharer::{ShareUploader, unreadable};
 use super::format::{table_or, time};
 use super::{owner_key, progress};
 use crate::args::{ShareArgs, SteerArgs};
-use crate::client::Steer;
+use crate::client::DaemonClient;
 use crate::exit::{Exit, Failure};
 use crate::list::view::size;
 use crate::{get, print};
@@ -46,7 +46,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     if has_patterns && !is_folder {
         return Err(Failure::usage("--include and --exclude need a folder"));
     }
-    let steer = Steer::of(&args.common).await?;
+    let steer = DaemonClient::of(&args.common).await?;
     steer.check_trust()?;
     let (previous, owner_key) = Box::pin(check_name(&steer, args)).await?;
     let previous = previous.filter(|it| it.address.is_folder == is_folder);
@@ -72,7 +72,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     }
     let all_bytes = tree.as_ref().map_or_else(|| found.len(), Tree::bytes);
     let key = args.secret.then(|| Key(random_bytes()));
-    let sharer = Sharer::new(&steer, args.name.clone(), key, all_bytes);
+    let sharer = ShareUploader::new(&steer, args.name.clone(), key, all_bytes);
     let (address, mut parts, files) = if let Some(tree) = tree {
         let mut earlier = None;
         if let Some(previous) = previous.as_ref().filter(|it| it.is_reusable) {
@@ -134,7 +134,7 @@ fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
 
 /// Fails unless the user may move the name. Returns its newest version, and the owner key.
 async fn check_name(
-    steer: &Steer,
+    steer: &DaemonClient,
     args: &ShareArgs,
 ) -> Result<(Option<ShareVersion>, Option<SecretKey>), Failure> {
     let Some(name) = args.name.clone() else {
@@ -168,7 +168,7 @@ async fn check_name(
 
 /// Prints the address and who can read it, and waits for the replicas.
 async fn report(
-    steer: &Steer,
+    steer: &DaemonClient,
     args: &ShareArgs,
     address: Address,
     id: u32,
@@ -248,7 +248,7 @@ pub(super) async fn end(
     common: &SteerArgs,
 ) -> Result<Exit, Failure> {
     let owner_key = key_file.map(owner_key::read).transpose()?;
-    let steer = Steer::of(common).await?;
+    let steer = DaemonClient::of(common).await?;
     if owner_key.is_some() {
         steer.check_trust()?;
     }
@@ -262,7 +262,7 @@ pub(super) async fn end(
 }
 
 pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Exit, Failure> {
-    let steer = Steer::of(common).await?;
+    let steer = DaemonClient::of(common).await?;
     steer
         .show(ListShares { share, id: None }, |it| table(it))
         .await

@@ -15,7 +15,7 @@ use dfnode_source::share::{Address, Key, Name};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::args::ShareArgs;
-use crate::client::{Steer, refusal};
+use crate::client::{DaemonClient, refusal};
 use crate::exit::{Exit, Failure};
 use crate::steer::hashing::Meter;
 
@@ -23,8 +23,8 @@ use crate::steer::hashing::Meter;
 const FILES_AT_ONCE: usize = 4;
 
 /// Hands one share's files to the node.
-pub(super) struct Sharer<'a> {
-    steer: &'a Steer,
+pub(super) struct ShareUploader<'a> {
+    steer: &'a DaemonClient,
     /// The name whose earlier versions may make room.
     name: Option<Name>,
     key: Option<Key>,
@@ -38,9 +38,9 @@ pub(super) struct Sharer<'a> {
     is_fragile: Cell<bool>,
 }
 
-impl<'a> Sharer<'a> {
+impl<'a> ShareUploader<'a> {
     pub(super) fn new(
-        steer: &'a Steer,
+        steer: &'a DaemonClient,
         name: Option<Name>,
         key: Option<Key>,
         all_bytes: u64,

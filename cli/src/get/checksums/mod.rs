@@ -1,0 +1,4 @@
+//! The checksum files that `--digest-from` names.
+
+pub(super) mod file;
+pub(super) mod location;
