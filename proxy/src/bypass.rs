@@ -232,13 +232,13 @@ pub(crate) fn check_for_content(headers: &HeaderMap) -> Result<(), Bypass> {
 }
 
 /// The number of losses of each kind, and the time of the last.
-type Losses = BTreeMap<(Authority, Bypass), (u64, Instant)>;
+type BypassCounts = BTreeMap<(Authority, Bypass), (u64, Instant)>;
 
 /// The counts of one proxy.
 #[derive(Debug)]
 pub(crate) struct Bypasses {
     metrics: Metrics,
-    losses: Mutex<Losses>,
+    losses: Mutex<BypassCounts>,
     /// The command that installs this node's certificate authority.
     install: String,
 }

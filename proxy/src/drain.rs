@@ -21,7 +21,7 @@ pub(crate) struct Drain {
     pub(crate) requests: Activity,
     /// The requests of engines that depend on the proxy. Some keep no connection open between two of them.
     pub(crate) pulls: Activity,
-    connections: Mutex<Vec<Weak<Mutex<Work>>>>,
+    connections: Mutex<Vec<Weak<Mutex<InFlight>>>>,
     /// Cancelled when the proxy closes.
     pub(crate) closing: CancellationToken,
 }
@@ -61,15 +61,15 @@ impl Drain {
 
 /// Counts unfinished units of work, such as requests or bytes.
 #[derive(Clone)]
-pub(crate) struct Activity(Arc<Mutex<Work>>);
+pub(crate) struct Activity(Arc<Mutex<InFlight>>);
 
-struct Work {
+struct InFlight {
     unfinished: usize,
     last_finished: Option<Instant>,
     pause: Duration,
 }
 
-impl Work {
+impl InFlight {
     fn is_idle(&self) -> bool {
         let has_paused = |since: Instant| since.elapsed() >= self.pause;
         self.unfinished == 0 && self.last_finished.is_none_or(has_paused)
@@ -78,7 +78,7 @@ impl Work {
 
 impl Activity {
     fn new(pause: Duration) -> Self {
-        Self(Arc::new(Mutex::new(Work {
+        Self(Arc::new(Mutex::new(InFlight {
             unfinished: 0,
             last_finished: None,
             pause,

@@ -18,6 +18,7 @@
 mod accept;
 mod bypass;
 mod config;
+mod context;
 mod drain;
 mod error_response;
 #[cfg(any(fuzzing, test))]
@@ -25,13 +26,12 @@ pub mod fuzzing;
 mod hub;
 mod incidents;
 mod intercept;
-mod missing_steps;
 mod ops;
 mod proxy;
 mod pulls;
 mod s3;
 mod serve;
-mod shared;
+mod setup_warnings;
 mod stats;
 mod survey;
 mod tools;

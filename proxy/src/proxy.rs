@@ -17,9 +17,9 @@ use tracing::{info, warn};
 
 use crate::accept::entry;
 use crate::config::Config;
+use crate::context::{CurrentContext, ProxyContext};
 use crate::drain::Drain;
 use crate::intercept::ca::{Ca, CaError};
-use crate::shared::{ProxyContext, Succession};
 use crate::tools::{self, Tools, own_address};
 use crate::{survey, usage};
 
@@ -235,7 +235,7 @@ impl Proxy {
     #[doc(hidden)]
     pub fn pause(&self) {
         for shared in self.contexts() {
-            shared.succession.send_replace(Succession::Paused);
+            shared.succession.send_replace(CurrentContext::Paused);
         }
     }
 
@@ -257,7 +257,7 @@ impl Proxy {
                 Some(allowlist) => self.add_pods(config.clone(), old.listen, allowlist)?,
                 None => Arc::clone(&self.shared),
             };
-            old.succession.send_replace(Succession::Replaced(new));
+            old.succession.send_replace(CurrentContext::Replaced(new));
         }
         Ok(self)
     }

@@ -81,14 +81,14 @@ pub(crate) fn client_of_blob<B>(request: &Request<B>) -> Option<Client> {
 }
 
 /// An engine, and a registry unless the image is a test image.
-type Pair = (&'static str, Option<Authority>);
+type EngineAndRegistry = (&'static str, Option<Authority>);
 
 /// The records of one listener.
 #[derive(Debug, Default)]
-pub(crate) struct Pulls(Mutex<BTreeMap<Pair, Seen>>);
+pub(crate) struct Pulls(Mutex<BTreeMap<EngineAndRegistry, PullCounts>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Seen {
+struct PullCounts {
     at: Instant,
     shared: u64,
     unshared: u64,
@@ -123,7 +123,7 @@ impl Pulls {
             let oldest = pairs.values().map(|seen| seen.at).min();
             pairs.retain(|_, seen| Some(seen.at) != oldest);
         }
-        let seen = Seen {
+        let seen = PullCounts {
             at: Instant::now(),
             shared: shared + u64::from(why.is_none()),
             unshared: why.map_or(0, |_| unshared + 1),
@@ -143,7 +143,7 @@ impl Pulls {
 
     /// The records, the most recent first.
     pub(crate) fn list(&self) -> Vec<PullRecord> {
-        let record = |((engine, registry), seen): (&Pair, &Seen)| PullRecord {
+        let record = |((engine, registry), seen): (&EngineAndRegistry, &PullCounts)| PullRecord {
             engine: (*engine).to_owned(),
             registry: registry.as_ref().map(ToString::to_string),
             age: seen.at.elapsed(),

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use crate::bypass::Bypass;
-use crate::missing_steps;
+use crate::context::ProxyContext;
 use crate::pulls::PullRecord;
-use crate::shared::ProxyContext;
+use crate::setup_warnings;
 
 /// Maximum number of hosts and reasons that a reply lists as unshared. The most frequent are kept.
 const MAX_UNSHARED: usize = 16;
@@ -88,7 +88,7 @@ async fn losses(shared: Weak<ProxyContext>) -> Vec<Unshared> {
         .bypasses
         .has(|why| why == Bypass::NoAuthority || why.is_distrust())
     {
-        let _ = timeout(REVIEW_WAIT, missing_steps::review(&shared)).await;
+        let _ = timeout(REVIEW_WAIT, setup_warnings::review(&shared)).await;
     }
     shared.bypasses.unshared()
 }

@@ -8,9 +8,9 @@ use hyper::header::{HOST, HeaderMap};
 use hyper::{Method, Request, Response, Uri};
 use url::Url;
 
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::shared::ProxyContext;
 
 /// Lets `serve` respond, unless the request or the head of its response names blocked content.
 pub(super) async fn guard<F: Future<Output = Response<Body>>>(

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 use crate::accept::connection::{Connection, Route, record_failure};
 use crate::accept::{blocks, examine};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::intercept::client::ClientSocket;
 use crate::origin::Authority;
 use crate::serve::shared_image;
 use crate::serve::test_image::is_own_registry;
-use crate::shared::ProxyContext;
 
 /// On another port, a listed host may have a service without TLS, such as SSH.
 const HTTPS_PORT: u16 = 443;
@@ -94,7 +94,7 @@ async fn choose(
         _ if hosts.wants_certificate(target) => Bypass::ClientCertificate,
         (Some(leaves), verdict) if verdict.is_none() || may_be_plain => {
             let origin = examine::https(target);
-            return match examine::unless_stood_in(shared, &origin, dial()).await {
+            return match examine::unless_served_stale(shared, &origin, dial()).await {
                 Some(stream) => stream.map(Route::Undecided),
                 None => Ok(Route::Intercept(leaves)),
             };

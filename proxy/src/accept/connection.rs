@@ -21,15 +21,15 @@ use tracing::debug;
 use crate::accept::examine;
 use crate::accept::intercepted::{Client, HANDSHAKE_TIMEOUT, Interception};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::drain::DOWNLOAD_PAUSE;
 use crate::incidents::record_tunnel;
 use crate::intercept::client::{ClientKind, ClientSocket};
 use crate::intercept::hello;
 use crate::intercept::leaf::LeafCache;
-use crate::missing_steps;
 use crate::origin::Authority;
 use crate::serve::tunnel;
-use crate::shared::ProxyContext;
+use crate::setup_warnings;
 use crate::usage::Account;
 
 /// How long bytes that only begin like a TLS hello are held back.
@@ -86,7 +86,7 @@ impl Connection {
         // A load balancer does that while its registry is down.
         if has_server_closed
             && let Some(leaves) = shared.leaves()
-            && examine::can_stand_in(shared, &examine::https(target)).await
+            && examine::can_serve_stale(shared, &examine::https(target)).await
         {
             return self.await_hello(client, &leaves).await;
         }
@@ -185,7 +185,7 @@ impl Connection {
         let user = self.socket.and_then(ClientSocket::user);
         let kind = ClientKind::of(self.socket, user, &hello.client_hello());
         if shared.distrust.may_be_engine(target, kind) {
-            missing_steps::review(shared).await;
+            setup_warnings::review(shared).await;
         }
         if let Some(why) = shared.distrust.reason(target, kind) {
             return self.tunnel(client, &received, None, why).await;

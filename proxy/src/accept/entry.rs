@@ -15,11 +15,11 @@ use tracing::debug;
 use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::{blocks, connect, exchange, mirror, server};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::intercept::client::ClientSocket;
 use crate::origin::{Origin, Scheme};
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// Serves a connection to the proxy's listener until it closes.
 pub(crate) async fn serve_connection(shared: &Arc<ProxyContext>, stream: TcpStream) {

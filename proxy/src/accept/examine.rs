@@ -16,13 +16,13 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::intercept::{host_trust, probe};
 use crate::origin::{Authority, Origin, Scheme};
-use crate::shared::ProxyContext;
 use crate::tools::packages;
 
 /// How long a client in its handshake waits to hear whether the cluster can stand in for a late server.
-const STAND_IN_WAIT: Duration = Duration::from_secs(3);
+const STALE_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) fn https(target: &Authority) -> Origin {
     Origin {
@@ -61,7 +61,7 @@ pub(super) async fn obstacle(
     }
     let origin = https(target);
     let handshake = shared.client.connections.handshake(target);
-    let Some(shaken) = unless_stood_in(shared, &origin, handshake).await else {
+    let Some(shaken) = unless_served_stale(shared, &origin, handshake).await else {
         return Ok(None);
     };
     match shaken {
@@ -112,12 +112,12 @@ pub(super) async fn obstacle_in_time(
         });
     }
     let origin = https(target);
-    let is_known = timeout(STAND_IN_WAIT, can_stand_in(shared, &origin)).await;
+    let is_known = timeout(STALE_WAIT, can_serve_stale(shared, &origin)).await;
     Ok((!is_known.unwrap_or(false)).then_some(Bypass::Unexamined))
 }
 
 /// Awaits an `attempt` to reach `origin`. Returns `None` if that is down or silent, and the cluster may stand in for it.
-pub(super) async fn unless_stood_in<T>(
+pub(super) async fn unless_served_stale<T>(
     shared: &ProxyContext,
     origin: &Origin,
     attempt: impl Future<Output = Result<T, UpstreamError>>,
@@ -128,7 +128,7 @@ pub(super) async fn unless_stood_in<T>(
         let is_hub = shared.servers().hubs_at(origin).next().is_some();
         let path = if is_hub { "/" } else { "/v2/" };
         connections.lapse(origin, path, Wait::BRIEF).await;
-        if can_stand_in(shared, origin).await {
+        if can_serve_stale(shared, origin).await {
             return true;
         }
         let wait = Wait::PATIENT.before(DOCKER_PING_TIMEOUT);
@@ -144,7 +144,7 @@ pub(super) async fn unless_stood_in<T>(
         true = Box::pin(is_silent) => return None,
     };
     let is_down = outcome.as_ref().is_err_and(UpstreamError::is_outage);
-    (!is_down || !can_stand_in(shared, origin).await).then_some(outcome)
+    (!is_down || !can_serve_stale(shared, origin).await).then_some(outcome)
 }
 
 /// Finds out whether `origin` is a registry, once for all clients.
@@ -183,7 +183,7 @@ pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> Ver
 
 /// Whether the cluster may be able to stand in for `origin`. For a hub that depends on the model, and for a store on the
 /// object.
-pub(super) async fn can_stand_in(shared: &ProxyContext, origin: &Origin) -> bool {
+pub(super) async fn can_serve_stale(shared: &ProxyContext, origin: &Origin) -> bool {
     let is_hub = shared.servers().hubs_at(origin).next().is_some();
     let is_store = shared.servers().stores.iter().any(|it| it.serves(origin));
     is_hub || is_store || Box::pin(outage::has_notes(&shared.registries, origin)).await

@@ -17,13 +17,13 @@ use hyper::{Method, Request, Response, Version};
 
 use crate::accept::{blocks, package};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::incidents::{reads_image, record_pull};
 use crate::origin::Origin;
 use crate::serve::{
-    blob, checked_blob, file, lookup, manifest, relay, shared_image, test_image, token, uncached,
-    withdrawal,
+    blob, checked_blob, file, invalidation, lookup, manifest, relay, shared_image, test_image,
+    token, uncached,
 };
-use crate::shared::ProxyContext;
 use crate::tools::packages;
 use crate::usage::Account;
 use crate::{error_response, hub, pulls, s3};
@@ -81,7 +81,7 @@ async fn serve_allowed(
         }
         let is_noted = answer.extensions().get::<Bypass>() == Some(&Bypass::Refused);
         if !is_noted && classify(status, about).is_refusal() {
-            Box::pin(withdrawal::note_relayed(shared, origin, &request)).await;
+            Box::pin(invalidation::note_relayed(shared, origin, &request)).await;
         }
     }
     if is_last || !answer.status().is_server_error() {
@@ -130,7 +130,7 @@ async fn route(
     let is_theirs_alone = is_theirs && relay::protocol(request.headers()).is_none();
     if is_theirs_alone {
         let (servers, uri) = (shared.servers(), request.uri());
-        let target = |site| Some((site, hub::Target::of(site, uri)?));
+        let target = |site| Some((site, hub::HubRoute::of(site, uri)?));
         let of_hub = servers.hubs_at(origin).find_map(target);
         if let Some((site, target)) = of_hub {
             let shareable = for_sharing(&request);

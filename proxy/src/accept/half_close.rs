@@ -23,22 +23,22 @@ const AT_ONCE: Duration = Duration::from_millis(100);
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 /// A request whose response has not been sent.
-pub(crate) struct Awaited {
+pub(crate) struct PendingRequest {
     asked: Instant,
     is_last: bool,
 }
 
 /// Tells a [`HalfClosing`] stream of its requests.
-pub(crate) struct Requests(watch::Sender<Weak<Awaited>>);
+pub(crate) struct Requests(watch::Sender<Weak<PendingRequest>>);
 
 impl Requests {
     /// Keep the result until the response has ended.
-    pub(crate) fn begin(&self, request: &Request<Incoming>) -> Option<Arc<Awaited>> {
+    pub(crate) fn begin(&self, request: &Request<Incoming>) -> Option<Arc<PendingRequest>> {
         let version = request.version();
         if version > Version::HTTP_11 || !request.body().is_end_stream() {
             return None;
         }
-        let awaited = Arc::new(Awaited {
+        let awaited = Arc::new(PendingRequest {
             asked: Instant::now(),
             is_last: version < Version::HTTP_11
                 || has_word(request.headers(), &CONNECTION, "close"),
@@ -51,7 +51,7 @@ impl Requests {
 /// A stream whose end shows only after the response that its client waits for.
 pub(crate) struct HalfClosing<S> {
     stream: S,
-    awaited: watch::Receiver<Weak<Awaited>>,
+    awaited: watch::Receiver<Weak<PendingRequest>>,
     /// Set while the end is hidden; fires after [`MAX_SILENCE`].
     silence: Option<Pin<Box<Sleep>>>,
 }
@@ -67,7 +67,7 @@ impl<S> HalfClosing<S> {
         (stream, Requests(requests))
     }
 
-    fn awaited(&self) -> Option<Arc<Awaited>> {
+    fn awaited(&self) -> Option<Arc<PendingRequest>> {
         self.awaited.borrow().upgrade()
     }
 
@@ -89,7 +89,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfClosing<S> {
             let before = buffer.remaining();
             ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
             let waits =
-                |awaited: Arc<Awaited>| awaited.is_last || awaited.asked.elapsed() < AT_ONCE;
+                |awaited: Arc<PendingRequest>| awaited.is_last || awaited.asked.elapsed() < AT_ONCE;
             let hides_end = buffer.remaining() == before && self.awaited().is_some_and(waits);
             self.silence = hides_end.then(|| Box::pin(sleep(MAX_SILENCE)));
         }
@@ -149,7 +149,7 @@ mod tests {
         for (delay, hidden) in [(Duration::ZERO, MAX_SILENCE), (AT_ONCE, Duration::ZERO)] {
             let (near, mut far) = duplex(1);
             let (mut stream, requests) = HalfClosing::new(near);
-            let awaited = Arc::new(Awaited {
+            let awaited = Arc::new(PendingRequest {
                 asked: Instant::now(),
                 is_last: false,
             });

@@ -8,10 +8,10 @@ use hyper::header::{HOST, HeaderMap};
 use hyper::{Request, Response, StatusCode, Uri};
 use url::{Position, Url};
 
-use crate::accept::hub_library::{Asked, path_at_hub};
+use crate::accept::hub_library::{RequestFacts, path_at_hub};
 use crate::accept::{exchange, mirror_links};
+use crate::context::ProxyContext;
 use crate::error_response;
-use crate::shared::ProxyContext;
 use crate::tools::Site;
 
 /// One of those paths.
@@ -44,7 +44,7 @@ impl Endpoint {
         let query = uri.query().map(|query| format!("?{query}"));
         let (rest, query) = (rest.unwrap_or("/"), query.unwrap_or_default());
         let library =
-            (self.site.hub == Hub::HuggingFace).then(|| Asked::prepare(rest, &mut request));
+            (self.site.hub == Hub::HuggingFace).then(|| RequestFacts::prepare(rest, &mut request));
         let rest = if library.is_some() {
             path_at_hub(rest)
         } else {

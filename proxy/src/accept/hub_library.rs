@@ -18,13 +18,13 @@ const KINDS: [&str; 5] = ["models", "datasets", "spaces", "kernels", "buckets"];
 const WRONG_TOKEN: &str = "Invalid credentials in Authorization header";
 
 /// What matters of a request for the meaning of its response.
-pub(super) struct Asked {
+pub(super) struct RequestFacts {
     names_repository: bool,
     is_upload: bool,
     is_before_version_1: bool,
 }
 
-impl Asked {
+impl RequestFacts {
     /// Reads a request for `path` below the endpoint, and sees to it that its response can be read.
     pub(super) fn prepare(path: &str, request: &mut Request<Body>) -> Self {
         let segments: Vec<_> = path.split('/').skip(1).collect();
@@ -123,7 +123,7 @@ impl Asked {
     }
 }
 
-/// The hub's own path for one that [`Asked::adapt`] may have given a kind.
+/// The hub's own path for one that [`RequestFacts::adapt`] may have given a kind.
 pub(super) fn path_at_hub(path: &str) -> &str {
     let rest = path
         .strip_prefix("/models")

@@ -18,13 +18,13 @@ use tracing::warn;
 
 use crate::accept::{exchange, server};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::intercept::client::ClientKind;
-use crate::intercept::distrust::Sign;
 use crate::intercept::leaf::LeafCache;
-use crate::missing_steps;
+use crate::intercept::rejections::RejectionSign;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::test_image::is_own_registry;
-use crate::shared::ProxyContext;
+use crate::setup_warnings;
 use crate::usage::Account;
 
 /// Timeout for a client's hello, and for the rest of its handshake.
@@ -67,12 +67,12 @@ impl Interception {
             Err(error) => {
                 // A pod has its own trust store.
                 let user = self.user.filter(|_| self.shared.client.allowlist.is_none());
-                let sign = Sign::of_failed_handshake(&error, self.opened, user);
-                if !has_waited || !matches!(sign, Sign::Silence(_)) {
+                let sign = RejectionSign::of_failed_handshake(&error, self.opened, user);
+                if !has_waited || !matches!(sign, RejectionSign::Silence(_)) {
                     self.note(sign);
                 }
                 if self.shared.distrust.may_be_engine(&self.target, self.kind) {
-                    missing_steps::review(&self.shared).await;
+                    setup_warnings::review(&self.shared).await;
                 }
                 Err(error.into())
             }
@@ -110,17 +110,17 @@ impl Interception {
         let served = server::serve(&self.shared, stream, service).await;
         // Node.js checks the certificate only after the handshake.
         if !has_asked.load(Ordering::Relaxed) && began.elapsed() < REJECTION_TIME {
-            self.note(Sign::Silence(self.opened));
+            self.note(RejectionSign::Silence(self.opened));
         }
         served
     }
 
-    fn note(&self, sign: Sign) {
+    fn note(&self, sign: RejectionSign) {
         let (shared, host) = (&self.shared, &self.target);
         shared
             .stats
             .rejected
-            .add(u64::from(!matches!(sign, Sign::Silence(_))));
+            .add(u64::from(!matches!(sign, RejectionSign::Silence(_))));
         if !is_own_registry(host)
             && !shared.drain.closing.is_cancelled()
             && shared.distrust.note_rejection(host, self.kind, sign)

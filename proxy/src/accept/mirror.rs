@@ -20,10 +20,10 @@ use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::mirror_links::Links;
 use crate::accept::{blocks, exchange, mirror_chain};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::{relay, shared_image};
-use crate::shared::ProxyContext;
 use crate::usage::Account;
 
 /// How long a server on loopback has to show that it speaks TLS. One that does not may wait for a line's end.

@@ -24,10 +24,10 @@ use url::Url;
 use crate::accept::exchange::{self, HasFallback, ToMirror};
 use crate::accept::mirror_links::Links;
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// Lists the roots of the mirrors' APIs. `;digests` follows one that may not resolve tags.
 const HEADER: &str = "x-dfnode-mirror";

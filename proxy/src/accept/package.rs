@@ -14,9 +14,9 @@ use hyper::{Request, Response};
 
 use crate::accept::blocks;
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::file::{Ranges, has_login, serve_or_redirect};
-use crate::shared::ProxyContext;
 
 /// Serves the package, or has the request relayed, so that the client sees the first redirect itself.
 pub(super) async fn serve(

@@ -18,8 +18,8 @@ use tokio::time::sleep;
 
 use crate::accept::half_close::HalfClosing;
 use crate::config::Timeouts;
+use crate::context::ProxyContext;
 use crate::drain::DOWNLOAD_PAUSE;
-use crate::shared::ProxyContext;
 
 /// Maximum size of a request head.
 const MAX_HEAD_BYTES: usize = 64 * 1024;

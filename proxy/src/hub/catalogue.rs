@@ -10,7 +10,7 @@ use serde_json::Value;
 use url::form_urlencoded;
 
 use super::file::fetch_of;
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 
 /// ModelScope silently cuts a listing at this length.
 const MAX_MODELSCOPE_FILES: usize = 3000;

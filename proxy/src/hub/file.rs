@@ -30,13 +30,13 @@ use url::Position;
 
 use super::page::{COMMIT, LINKED_SIZE, STAND_IN, absent};
 use super::state::{key_of, repository_key};
-use super::{checked, xet};
+use super::{verified_body, xet};
 use crate::bypass::{Bypass, check_for_content};
-use crate::serve::download::{OpenError, Whole, open_within, part};
+use crate::context::ProxyContext;
+use crate::serve::download::{OpenError, ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
 use crate::serve::sparse;
-use crate::shared::ProxyContext;
 use crate::tools::Site;
 
 const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
@@ -86,8 +86,8 @@ pub(super) async fn serve(
     let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| follows_head) {
         Some(announced) => announced,
         None => match describe(shared, site, place, &fetch).await? {
-            Described::File(file, witness) => (file, witness),
-            Described::Absent { commit } => return Ok(absent(Some(commit))),
+            FileMetadata::File(file, witness) => (file, witness),
+            FileMetadata::Absent { commit } => return Ok(absent(Some(commit))),
         },
     };
     let pinned = fetch.clone().pinned_to(place, &file).ok();
@@ -165,7 +165,7 @@ pub(super) async fn with_owner(shared: &ProxyContext, place: Place, headers: &He
     place
 }
 
-enum Described {
+enum FileMetadata {
     File(File, Witness),
     /// The notes say that this commit lacks the file.
     Absent {
@@ -178,7 +178,7 @@ async fn describe(
     site: &Site,
     place: &Place,
     fetch: &Fetch,
-) -> Result<Described, Bypass> {
+) -> Result<FileMetadata, Bypass> {
     // A digest must not be older than the listing against which the client checks the file.
     let listed = shared.hubs.listed.get(&repository_key(place));
     let question = Question {
@@ -189,7 +189,7 @@ async fn describe(
     let (notes, fetch, place) = (Arc::clone(&shared.notes), fetch.clone(), place.clone());
     let asking = Box::pin(async move { notes.describe(&fetch, &place, question).await });
     match shared.hubs.outlasting_its_client(asking).await {
-        Ok(Ok(file)) => Ok(Described::File(file, Witness::Hub)),
+        Ok(Ok(file)) => Ok(FileMetadata::File(file, Witness::Hub)),
         // The client must see the hub's own words.
         Ok(Err(SourceFailure::Refused { .. })) => {
             shared.stats.refusals.add(1);
@@ -203,8 +203,8 @@ async fn describe(
         Err(recalled) => {
             shared.stats.outage_responses.add(1);
             Ok(match recalled.file {
-                Some(file) => Described::File(file, Witness::Notes),
-                None => Described::Absent {
+                Some(file) => FileMetadata::File(file, Witness::Notes),
+                None => FileMetadata::Absent {
                     commit: recalled.commit,
                 },
             })
@@ -344,7 +344,7 @@ impl Read<'_> {
         }))) = &started
         {
             let (expected, got) = (expected.clone(), got.clone());
-            return Ok(checked::refusal(shared, &Mismatch { expected, got }));
+            return Ok(verified_body::refusal(shared, &Mismatch { expected, got }));
         }
         let started = started.map_err(|error| {
             debug!(hub = site.endpoint, %error, "the node cannot serve the file");
@@ -362,7 +362,7 @@ impl Read<'_> {
         {
             (*request.uri_mut(), validator) = (uri, Validator::Digest);
         }
-        let whole = Whole {
+        let whole = ResourceMetadata {
             length,
             validator,
             date: None,
@@ -376,7 +376,7 @@ impl Read<'_> {
         let answer = part(shared, &site.origin, request, fetch, started, wanted, whole);
         let answer = answer.await.ok_or(Bypass::NodeFailed)?;
         Ok(match in_git {
-            Some(pinned) => Box::pin(checked::response(shared, pinned, answer)).await,
+            Some(pinned) => Box::pin(verified_body::response(shared, pinned, answer)).await,
             None => answer,
         })
     }

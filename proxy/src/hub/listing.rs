@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use super::file::fetch_of;
 use super::path::Listing;
 use super::state::repository_key;
-use super::{catalogue, page, stand_in, witness};
+use super::{catalogue, page, recording, stale_if_error};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 use crate::tools::Site;
 
 /// The limit on a form that names paths. Only the hub answers a longer one.
@@ -42,7 +42,14 @@ pub(super) async fn serve(
         return asking.await.0;
     };
     let is_down = |(answer, _): &(Response<Body>, _)| is_unavailable(answer.status());
-    let recall = |lapse| Box::pin(stand_in::listing(shared, &top, (&asked, &form), lapse));
+    let recall = |lapse| {
+        Box::pin(stale_if_error::listing(
+            shared,
+            &top,
+            (&asked, &form),
+            lapse,
+        ))
+    };
     let count = |noted| {
         shared.stats.outage_responses.add(1);
         noted
@@ -70,9 +77,9 @@ pub(super) async fn serve(
             let listed = &shared.hubs.listed;
             listed.insert(repository_key(&top), Instant::now());
             catalogue::saw_listing(shared, &top, &asked, &page.json, page.link.as_deref()).await;
-            witness::saw_page(shared, site, &top, asked, sent, page);
+            recording::saw_page(shared, site, &top, asked, sent, page);
         }
-        None => witness::saw_relayed(shared, site, &top, &asked, &answer),
+        None => recording::saw_relayed(shared, site, &top, &asked, &answer),
     }
     answer
 }

@@ -7,14 +7,14 @@
 //! offer of Xet for a file that clients can read in no other way.
 
 mod catalogue;
-mod checked;
 mod file;
 mod listing;
 mod page;
 mod path;
-mod stand_in;
+mod recording;
+mod stale_if_error;
 mod state;
-mod witness;
+mod verified_body;
 mod xet;
 
 use std::sync::Arc;
@@ -26,18 +26,18 @@ use hyper::body::Body as _;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderValue};
 use hyper::{Method, Request, Response};
 
-pub(crate) use self::path::Target;
+pub(crate) use self::path::HubRoute;
 pub(crate) use self::state::Hubs;
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 use crate::tools::Site;
 
 /// Serves a request to a hub. `shareable` is its head without the headers that are addressed to a proxy.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
     site: &Site,
-    target: Target,
+    target: HubRoute,
     shareable: Request<()>,
     mut request: Request<Body>,
 ) -> Response<Body> {
@@ -45,16 +45,16 @@ pub(crate) async fn serve(
         matches!(*request.method(), Method::GET | Method::HEAD) && request.body().is_end_stream();
     let mut described = None;
     let (place, why) = match target {
-        Target::Listing(top) => return listing::serve(shared, site, top, request).await,
+        HubRoute::Listing(top) => return listing::serve(shared, site, top, request).await,
         _ if !is_read => return relay::relay(shared, &site.origin, request, Bypass::Write).await,
-        Target::File(place) => {
+        HubRoute::File(place) => {
             let place = Box::pin(file::with_owner(shared, place, shareable.headers())).await;
             match Box::pin(file::serve(shared, site, &place, shareable, &mut described)).await {
                 Ok(answer) => return answer,
                 Err(why) => (Some(place), why),
             }
         }
-        Target::OtherFile => (None, Bypass::HubPath),
+        HubRoute::OtherFile => (None, Bypass::HubPath),
     };
     // With this header the hub describes a file of Xet instead of sending it.
     request.headers_mut().remove(ACCEPT);
@@ -75,15 +75,16 @@ pub(crate) async fn serve(
     }
     xet::hide(&mut answer);
     if let Some(place) = place {
-        witness::saw_relayed(shared, site, &place, &asked, &answer);
+        recording::saw_relayed(shared, site, &place, &asked, &answer);
         if is_plain_404(answer.status(), answer.headers())
-            && let Some(absent) = Box::pin(stand_in::absent_file(shared, &place, &asked)).await
+            && let Some(absent) =
+                Box::pin(stale_if_error::absent_file(shared, &place, &asked)).await
         {
             return absent;
         }
     }
     match described {
-        Some(pinned) => Box::pin(checked::response(shared, pinned, answer)).await,
+        Some(pinned) => Box::pin(verified_body::response(shared, pinned, answer)).await,
         None => answer,
     }
 }

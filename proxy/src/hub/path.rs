@@ -9,7 +9,7 @@ use crate::tools::Site;
 
 /// What a request is for.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum HubRoute {
     File(Place),
     /// A file that no URL of the node names.
     OtherFile,
@@ -17,7 +17,7 @@ pub(crate) enum Target {
     Listing(Option<Place>),
 }
 
-impl Target {
+impl HubRoute {
     /// Returns `None` for everything else, such as uploads, searches and the hub's registry.
     pub(crate) fn of(site: &Site, uri: &Uri) -> Option<Self> {
         let path = uri.path().strip_prefix(&site.prefix)?.strip_prefix('/')?;
@@ -148,9 +148,9 @@ mod tests {
 
     fn target(hub: Hub, path: &str) -> String {
         let site = Site::new(hub, &"https://h/at".parse().unwrap());
-        match Target::of(&site, &format!("/at{path}").parse().unwrap()) {
-            Some(Target::File(it)) => format!("{} {} {}", it.name(), it.revision, it.path),
-            Some(Target::Listing(top)) => format!("list {:?}", top.map(|top| top.name())),
+        match HubRoute::of(&site, &format!("/at{path}").parse().unwrap()) {
+            Some(HubRoute::File(it)) => format!("{} {} {}", it.name(), it.revision, it.path),
+            Some(HubRoute::Listing(top)) => format!("list {:?}", top.map(|top| top.name())),
             other => format!("{other:?}"),
         }
     }

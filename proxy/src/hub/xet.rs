@@ -11,7 +11,7 @@ use hyper::header::{HeaderName, LINK};
 
 use super::page::LINKED_SIZE;
 use crate::bypass::Bypass;
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 use crate::tools::Site;
 
 /// `huggingface_hub` refuses to read a longer file over HTTP.

@@ -2,8 +2,8 @@
 
 pub(crate) mod ca;
 pub(crate) mod client;
-pub(crate) mod distrust;
 pub(crate) mod hello;
 pub(crate) mod host_trust;
 pub(crate) mod leaf;
 pub(crate) mod probe;
+pub(crate) mod rejections;

@@ -12,9 +12,9 @@ use url::form_urlencoded;
 
 use super::request::{OPERATION, Store};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// The limit on a page that the proxy parses. A longer one is only relayed. Stores send 1,000 entries per page.
 const MAX_PAGE_BYTES: usize = 2 * 1024 * 1024;

@@ -5,12 +5,12 @@
 //! version, under the same name as `dfnode get`. `ahead` fetches the ranges that a client will ask for next. `listing` tells
 //! the catalogue what a client has listed, and `outage` serves public objects while the store is down.
 
-mod ahead;
 mod authorize;
 mod fetch;
 mod grants;
 mod listing;
 mod outage;
+mod read_ahead;
 mod readers;
 mod request;
 
@@ -29,16 +29,16 @@ use tracing::debug;
 use self::authorize::Verdict;
 pub(crate) use self::grants::Grants;
 pub(crate) use self::listing::Listing;
-use self::outage::StandIn;
+use self::outage::StaleRequest;
 pub(crate) use self::readers::Readers;
 use self::request::Read;
 pub(crate) use self::request::{Object, Store, is_signed};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open_within, part};
+use crate::serve::download::{ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::{relay, sparse, uncached};
-use crate::shared::ProxyContext;
 use crate::usage::Account;
 
 /// How long the head of a response waits for the node. Run:ai's streamer asks again after 4 s without one.
@@ -54,7 +54,7 @@ pub(crate) async fn serve(
     let url = object.url(None).filter(|_| request.method() == Method::GET);
     let is_latest = Read::of(&request).is_ok_and(|read| read.version.is_none());
     let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
-    let stand_in = StandIn::of(shared, origin, object, &request);
+    let stand_in = StaleRequest::of(shared, origin, object, &request);
     let answering = Box::pin(share_or_relay(shared, origin, object, request));
     let answer = match &stand_in {
         Some(stand_in) => match Box::pin(stand_in.unless_down(answering)).await {
@@ -171,8 +171,8 @@ impl Client<'_> {
         if found.0.is_some() && found != (Some(version), Some(length)) {
             return Err(failed());
         }
-        ahead::follow(shared, &fetch, &grant, range.0..range.1, account);
-        let whole = Whole {
+        read_ahead::follow(shared, &fetch, &grant, range.0..range.1, account);
+        let whole = ResourceMetadata {
             length,
             validator: Validator::Etag(grant.etag.clone()),
             date: None,

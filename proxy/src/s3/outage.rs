@@ -18,17 +18,17 @@ use tracing::warn;
 use super::request::{self, Object, Read};
 use super::{as_sent, fetch};
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open, part};
+use crate::serve::download::{ResourceMetadata, open, part};
 use crate::serve::failover::Validator;
 use crate::serve::file::{UNCONFIRMED, last_given, note_given};
 use crate::serve::range::RequestedRange;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// A GET or HEAD that the cluster could answer.
-pub(super) struct StandIn<'a> {
+pub(super) struct StaleRequest<'a> {
     shared: &'a Arc<ProxyContext>,
     origin: &'a Origin,
     request: Request<()>,
@@ -36,7 +36,7 @@ pub(super) struct StandIn<'a> {
     fetch: Fetch,
 }
 
-impl<'a> StandIn<'a> {
+impl<'a> StaleRequest<'a> {
     pub(super) fn of(
         shared: &'a Arc<ProxyContext>,
         origin: &'a Origin,
@@ -147,7 +147,7 @@ impl<'a> StandIn<'a> {
         let mut about = HeaderMap::from_iter([(WARNING, UNCONFIRMED), (ETAG, etag.parse().ok()?)]);
         let date = meta.validators.last_modified.and_then(|it| it.parse().ok());
         about.extend(date.map(|it| (LAST_MODIFIED, it)));
-        let whole = Whole {
+        let whole = ResourceMetadata {
             length,
             validator: Validator::Unknown,
             date: None,

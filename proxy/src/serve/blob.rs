@@ -31,13 +31,13 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::bypass::{Bypass, check_for_content};
+use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open_within, part};
+use crate::serve::download::{ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::is_like_a_probe;
 use crate::serve::range::RequestedRange;
 use crate::serve::{checked_blob, multipart, relay, sparse};
-use crate::shared::ProxyContext;
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 /// The `max-age` of a blob that the node shares by its URL, because it cannot name content by that kind of digest.
@@ -218,7 +218,7 @@ impl Blob {
             shared.stats.fallbacks.add(1);
             return Err(Bypass::NodeFailed);
         }
-        let whole = Whole {
+        let whole = ResourceMetadata {
             length,
             validator: Validator::Digest,
             date: None,

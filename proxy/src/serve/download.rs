@@ -13,10 +13,10 @@ use hyper::{Request, Response, StatusCode};
 use thiserror::Error;
 use tokio::time::timeout;
 
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::failover::{FailoverBody, Source, Validator};
 use crate::serve::range::RequestedRange;
-use crate::shared::ProxyContext;
 use crate::usage::Origins;
 
 /// A head that only the node can supply waits at most so many stall timeouts on a host that is behind.
@@ -117,7 +117,7 @@ pub(crate) struct Started {
 }
 
 /// Metadata of the complete resource.
-pub(crate) struct Whole {
+pub(crate) struct ResourceMetadata {
     pub(crate) length: u64,
     /// Identifies the same content in upstream responses.
     pub(crate) validator: Validator,
@@ -138,9 +138,9 @@ pub(crate) async fn part(
     get: impl Into<Fetch>,
     started: Started,
     wanted: RequestedRange,
-    whole: Whole,
+    whole: ResourceMetadata,
 ) -> Option<Response<Body>> {
-    let Whole {
+    let ResourceMetadata {
         length,
         validator,
         date,

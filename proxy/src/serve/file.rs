@@ -33,14 +33,14 @@ use tracing::{debug, warn};
 use url::Url;
 
 use crate::bypass::{Bypass, check_for_content};
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::serve::download::{Whole, open, open_within, part};
+use crate::serve::download::{ResourceMetadata, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::first_request::FirstRequest;
 use crate::serve::range::RequestedRange;
-use crate::serve::{relay, sparse, withdrawal};
-use crate::shared::ProxyContext;
+use crate::serve::{invalidation, relay, sparse};
 
 /// Content headers copied from the upstream's response.
 const CONTENT_HEADERS: &[HeaderName] = &[
@@ -110,7 +110,7 @@ pub(crate) async fn serve_or_redirect(
         asked,
         answer,
         claim,
-    } = match ask_or_stand_in(shared, origin, request, &get, wanted, is_private).await {
+    } = match ask_or_serve_stale(shared, origin, request, &get, wanted, is_private).await {
         ControlFlow::Continue(first) => first,
         ControlFlow::Break(response) => return Ok(response),
     };
@@ -181,7 +181,7 @@ pub(crate) async fn serve_or_redirect(
     if !is_private {
         note_given(shared, &get.url, version);
     }
-    let whole = Whole {
+    let whole = ResourceMetadata {
         length,
         validator: validator(&about, length, version),
         date: about.get(LAST_MODIFIED).cloned(),
@@ -193,7 +193,7 @@ pub(crate) async fn serve_or_redirect(
 }
 
 /// Sends the first request. Breaks with the cluster's version of a public file if the source is down.
-async fn ask_or_stand_in(
+async fn ask_or_serve_stale(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: &Request<()>,
@@ -210,7 +210,7 @@ async fn ask_or_stand_in(
     let answer = first.answer.as_ref();
     let class = answer.map(|it| classify(it.status(), it.headers()));
     if class.is_ok_and(ResponseClass::is_refusal) {
-        Box::pin(withdrawal::note(shared, get, is_private)).await;
+        Box::pin(invalidation::note(shared, get, is_private)).await;
     }
     if !is_private
         && let Some(response) =
@@ -369,7 +369,7 @@ async fn without_source(
         note_given(shared, &get.url, None);
     }
     warn!(host = %origin.authority, "the source is down; serving an unconfirmed version of a file from the cluster");
-    let whole = Whole {
+    let whole = ResourceMetadata {
         length,
         validator: Validator::Unknown,
         date: None,

@@ -15,8 +15,8 @@ use hyper::header::{ACCEPT_ENCODING, HOST, HeaderMap, HeaderValue, RANGE};
 use hyper::{Request, Response, StatusCode};
 use tokio::time::{Instant, sleep};
 
+use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::shared::ProxyContext;
 
 /// From this length on, a file that has just changed is requested once its validator is strong, so that hosts share it.
 const WORTH_SETTLING_BYTES: u64 = 1024 * 1024;

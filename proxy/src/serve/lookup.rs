@@ -10,9 +10,9 @@ use dfnode_http::{Body, copy};
 use hyper::{Method, Request, Response};
 
 use crate::bypass::{Bypass, check_for_content};
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// Whether [`serve`] takes a request without a body.
 pub(crate) fn takes(request: &Request<()>) -> bool {

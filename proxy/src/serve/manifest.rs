@@ -18,10 +18,10 @@ use tokio::select;
 use tokio::time::sleep;
 
 use crate::bypass::{Bypass, check_for_content};
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// Serves a manifest request.
 pub(crate) async fn serve(

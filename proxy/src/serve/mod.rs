@@ -3,10 +3,11 @@
 pub(crate) mod blob;
 pub(crate) mod checked_blob;
 pub(crate) mod download;
-pub(crate) mod expect;
+pub(crate) mod expect_continue;
 pub(crate) mod failover;
 pub(crate) mod file;
 mod first_request;
+pub(crate) mod invalidation;
 pub(crate) mod lookup;
 pub(crate) mod manifest;
 pub(crate) mod multipart;
@@ -19,4 +20,3 @@ pub(crate) mod test_image;
 pub(crate) mod token;
 pub(crate) mod tunnel;
 pub(crate) mod uncached;
-pub(crate) mod withdrawal;

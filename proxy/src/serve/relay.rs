@@ -23,10 +23,10 @@ use hyper_util::rt::TokioIo;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::serve::{expect, tunnel};
-use crate::shared::ProxyContext;
+use crate::serve::{expect_continue, tunnel};
 
 /// Relays a request to `origin` and returns the response, with `why` among its extensions.
 pub(crate) async fn relay(
@@ -46,7 +46,7 @@ pub(crate) async fn relay(
     };
     let answered = shared
         .client
-        .send(origin, expect::hold_body(request), upgrade)
+        .send(origin, expect_continue::hold_body(request), upgrade)
         .await;
     let mut answer = respond(shared, answered, client);
     // An error has no content that could have been shared.

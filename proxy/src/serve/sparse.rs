@@ -15,9 +15,9 @@ use hyper::{Request, Response, StatusCode};
 use tokio::select;
 
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::range::RequestedRange;
-use crate::shared::ProxyContext;
 
 /// Describes `wanted` to the node, unless it is always shared. A range without an end usually resumes a download.
 pub(crate) fn asked(

@@ -11,11 +11,11 @@ use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
+use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::{Authority, Origin};
 use crate::pulls::TEST_NAMESPACE as NAMESPACE;
 use crate::serve::shared_image;
-use crate::shared::ProxyContext;
 
 /// The registry that only the proxy serves. Names under `.invalid` never resolve.
 pub const TEST_REGISTRY: &str = "dfnode-doctor.invalid";

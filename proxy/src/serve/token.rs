@@ -11,9 +11,9 @@ use hyper::{Method, Request, Response};
 use tokio::time::timeout;
 
 use crate::bypass::Bypass;
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::relay;
-use crate::shared::ProxyContext;
 
 /// Maximum size of a request body that is compared. Larger requests are relayed individually.
 const MAX_FORM_BYTES: usize = 16 * 1024;

@@ -12,9 +12,9 @@ use hyper::header::{
 use hyper::{Request, StatusCode};
 use url::Url;
 
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::file::{has_login, is_shared};
-use crate::shared::ProxyContext;
 
 /// These headers decide whether content comes, but not which.
 pub(super) const CONDITIONS: [HeaderName; 5] = [

@@ -6,7 +6,7 @@ use dfnode_api::own_listeners::leads_to;
 use tracing::warn;
 
 use super::{HubUrl, Tools};
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 
 /// Applies `tools` to all `listeners` of a proxy, and tells the node which hubs lie behind them.
 ///

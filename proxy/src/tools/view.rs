@@ -6,7 +6,7 @@ use std::sync::Arc;
 use dfnode_node::ops::{OpError, Principal};
 use serde::{Deserialize, Serialize};
 
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 
 /// Asks a node with a proxy what programs need in order to use it.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -4,9 +4,9 @@
 //! strong `ETag`. A node that has still not started by then has failed. A signed or long range has not stalled while
 //! others of its file advance, for up to 36 s.
 
+mod replacement;
 mod retry;
 mod stall;
-mod twin;
 mod upstream;
 mod validator;
 mod whole_file;
@@ -30,14 +30,14 @@ use tokio::select;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
+use self::replacement::ReplacementResponse;
 use self::retry::Retry;
 use self::stall::{KEEP_ALIVE_BYTES, Stall, is_one_of_many};
-use self::twin::Twin;
 use self::upstream::{HasChanged, Upstream};
 pub(crate) use self::validator::Validator;
 pub(super) use self::whole_file::WholeFile;
+use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::shared::ProxyContext;
 use crate::usage::Origins;
 
 /// How long an upstream may send nothing before the request is retried.
@@ -59,7 +59,7 @@ pub(crate) struct FailoverBody {
     sent_bytes: u64,
     upstream: Option<Upstream>,
     /// The last resort, which replaces both the node and `upstream`.
-    twin: Option<Box<Twin>>,
+    twin: Option<Box<ReplacementResponse>>,
     /// The number and the hash of the bytes that the node had delivered when it last failed.
     delivered: Option<(u64, blake3::Hash)>,
     at: u64,
@@ -93,7 +93,7 @@ pub(crate) struct Source {
     /// The resource's length.
     pub(crate) length: u64,
     pub(crate) validator: Validator,
-    /// The `Last-Modified` of a file that may have a [`Twin`].
+    /// The `Last-Modified` of a file that may have a [`ReplacementResponse`].
     pub(crate) date: Option<HeaderValue>,
     pub(crate) origins: Arc<Origins>,
 }

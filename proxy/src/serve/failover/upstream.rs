@@ -142,20 +142,20 @@ impl Upstream {
         }
         let wanted = self.resume.wanted();
         let answered = if self.is_refused {
-            Answered::Refused
+            RangeOutcome::Refused
         } else {
             source.request_range(wanted.start, wanted.end).await?
         };
-        if matches!(answered, Answered::Refused) {
+        if matches!(answered, RangeOutcome::Refused) {
             self.note_refusal(source);
         }
         match answered {
-            Answered::Part(part) => {
+            RangeOutcome::Part(part) => {
                 self.resume.begin(part.first);
                 self.part = Some(part);
             }
-            Answered::Gap => self.pause = self.resume.retry_in_gap(),
-            Answered::Refused | Answered::Unusable => self.pause = self.resume.retry(false),
+            RangeOutcome::Gap => self.pause = self.resume.retry_in_gap(),
+            RangeOutcome::Refused | RangeOutcome::Unusable => self.pause = self.resume.retry(false),
         }
         if self.sends_whole() {
             // Without range support, every further request would transfer all earlier bytes again.
@@ -166,7 +166,7 @@ impl Upstream {
 }
 
 /// The outcome of a request for a range.
-enum Answered {
+enum RangeOutcome {
     Part(Part),
     /// The upstream cannot be reached at the moment.
     Gap,
@@ -177,7 +177,7 @@ enum Answered {
 
 impl Source {
     /// Requests `at..end` from the upstream.
-    async fn request_range(&self, at: u64, end: u64) -> Result<Answered, HasChanged> {
+    async fn request_range(&self, at: u64, end: u64) -> Result<RangeOutcome, HasChanged> {
         let mut request = copy(&self.request);
         let mut set = |name: HeaderName, value| {
             if !is_signed(&self.request, &name) {
@@ -185,7 +185,7 @@ impl Source {
             }
         };
         let Ok(range) = HeaderValue::try_from(format!("bytes={at}-{}", end - 1)) else {
-            return Ok(Answered::Unusable);
+            return Ok(RangeOutcome::Unusable);
         };
         set(RANGE, range);
         set(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
@@ -203,17 +203,17 @@ impl Source {
             Ok(last)
                 if !last.was_redirected() && last.answer.status() == StatusCode::UNAUTHORIZED =>
             {
-                Ok(Answered::Refused)
+                Ok(RangeOutcome::Refused)
             }
             Ok(last) => {
                 let mut part = interpret(last.answer, at, self.length, &self.validator)?;
                 if let Some(part) = part.as_mut().filter(|_| is_signed(&self.request, &RANGE)) {
                     part.is_whole = true;
                 }
-                Ok(part.map_or(Answered::Unusable, Answered::Part))
+                Ok(part.map_or(RangeOutcome::Unusable, RangeOutcome::Part))
             }
-            Err(error) if error.is_gap() => Ok(Answered::Gap),
-            Err(_) => Ok(Answered::Unusable),
+            Err(error) if error.is_gap() => Ok(RangeOutcome::Gap),
+            Err(_) => Ok(RangeOutcome::Unusable),
         }
     }
 }

@@ -23,10 +23,10 @@ use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, 
 use hyper::{Method, Request, Response, StatusCode};
 use serde_json::json;
 
+use crate::context::ProxyContext;
 use crate::error_response::in_registry_format;
 use crate::origin::Authority;
 use crate::serve::range::RequestedRange;
-use crate::shared::ProxyContext;
 
 /// The limit on the list of an image's folder, which has at most 1,024 files.
 const MAX_LIST_BYTES: u64 = 1024 * 1024;

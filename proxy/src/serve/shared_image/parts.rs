@@ -14,8 +14,8 @@ use hyper::Response;
 use hyper::body::Frame;
 use tokio::time::{Instant, timeout};
 
+use crate::context::ProxyContext;
 use crate::serve::failover::WholeFile;
-use crate::shared::ProxyContext;
 use crate::usage::Origins;
 
 /// The time for a list or a manifest. Engines wait 30 s for the head of a response.

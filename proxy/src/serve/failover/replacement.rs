@@ -19,7 +19,7 @@ use super::{FailoverBody, Source, Validator};
 const HAS_CHANGED: &str = "the upstream has another version by now";
 
 /// One response of the upstream with the whole file.
-pub(super) struct Twin {
+pub(super) struct ReplacementResponse {
     date: HeaderValue,
     sent: SentBytes,
     body: Option<Body>,
@@ -43,7 +43,7 @@ impl FailoverBody {
             node.set_lingers(false);
         }
         self.trial = None;
-        self.twin = Some(Box::new(Twin {
+        self.twin = Some(Box::new(ReplacementResponse {
             date: date.clone(),
             sent: SentBytes::new(length, hash),
             body: None,
@@ -65,7 +65,7 @@ impl FailoverBody {
     }
 }
 
-impl Twin {
+impl ReplacementResponse {
     async fn next(&mut self, source: &Source) -> Result<Bytes, BodyError> {
         let Some(body) = &mut self.body else {
             self.body = Some(Box::pin(request(source, self.date.clone())).await?);

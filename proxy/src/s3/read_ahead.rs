@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::grants::Grant;
 use super::readers::IDLE_TTL;
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 use crate::usage::{Account, Origins};
 
 /// Notes that a client reads `range`, and fetches what follows if it reads in order.

@@ -14,7 +14,7 @@ use url::form_urlencoded;
 use super::file::fetch_of;
 use super::page::{self, absent};
 use super::path::Listing;
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 
 /// The length of a SHA-256, which only the files in LFS have.
 const LFS_DIGITS: usize = 64;

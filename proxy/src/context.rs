@@ -25,14 +25,14 @@ use crate::config::{Config, Rule, Timeouts};
 use crate::drain::Drain;
 use crate::hub::Hubs;
 use crate::intercept::ca::Ca;
-use crate::intercept::distrust::Distrust;
 use crate::intercept::leaf::LeafCache;
-use crate::missing_steps::Reviews;
+use crate::intercept::rejections::CertificateRejections;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::pulls::Pulls;
 use crate::s3::{Grants, Readers};
 use crate::serve::sha512::CorruptBlobs;
 use crate::serve::shared_image::Layout;
+use crate::setup_warnings::SetupCheckState;
 use crate::stats::Stats;
 use crate::tools::{Servers, StoreUrl, Tools};
 use crate::usage::Accounts;
@@ -65,8 +65,8 @@ pub(crate) struct ProxyContext {
     pub(crate) unclaimed: Recent<(Origin, String)>,
     /// The folders of the shared images that were pulled last.
     pub(crate) image_layouts: Recent<Address, Arc<Layout>>,
-    pub(crate) distrust: Distrust,
-    pub(crate) reviews: Reviews,
+    pub(crate) distrust: CertificateRejections,
+    pub(crate) reviews: SetupCheckState,
     pub(crate) probing: KeyedLocks<Authority>,
     pub(crate) corrupt_blobs: CorruptBlobs,
     pub(crate) rules: watch::Sender<Vec<Rule>>,
@@ -90,12 +90,12 @@ pub(crate) struct ProxyContext {
     permits: Arc<Semaphore>,
     leaves: Mutex<Certificates>,
     pub(crate) drain: Arc<Drain>,
-    pub(crate) succession: watch::Sender<Succession>,
+    pub(crate) succession: watch::Sender<CurrentContext>,
 }
 
 /// Which context takes a listener's new requests. A context belongs to one node, but connections outlast its restart.
 #[derive(Clone)]
-pub(crate) enum Succession {
+pub(crate) enum CurrentContext {
     /// This one.
     Serving,
     /// None, until the next node has started.
@@ -157,8 +157,8 @@ impl ProxyContext {
             without_ranges: Recent::new(WITHOUT_RANGES_TTL),
             unclaimed: Recent::new(UNCLAIMED_TTL),
             image_layouts: Recent::with_limit(LAYOUT_TTL, MAX_LAYOUTS),
-            distrust: Distrust::default(),
-            reviews: Reviews::default(),
+            distrust: CertificateRejections::default(),
+            reviews: SetupCheckState::default(),
             probing: KeyedLocks::default(),
             corrupt_blobs: CorruptBlobs::default(),
             rules: watch::Sender::new(config.rules),
@@ -181,7 +181,7 @@ impl ProxyContext {
                 provider,
             }),
             drain,
-            succession: watch::Sender::new(Succession::Serving),
+            succession: watch::Sender::new(CurrentContext::Serving),
             node,
         })
     }
@@ -193,9 +193,9 @@ impl ProxyContext {
             let mut changes = context.succession.subscribe();
             let succession = changes.borrow_and_update().clone();
             match succession {
-                Succession::Serving => return context,
-                Succession::Paused => _ = changes.changed().await,
-                Succession::Replaced(next) => context = next,
+                CurrentContext::Serving => return context,
+                CurrentContext::Paused => _ = changes.changed().await,
+                CurrentContext::Replaced(next) => context = next,
             }
         }
     }

@@ -9,10 +9,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use crate::bypass::Bypass;
-use crate::intercept::distrust::STEP_MEMORY;
+use crate::context::ProxyContext;
 use crate::intercept::host_trust::HostTrust;
+use crate::intercept::rejections::STEP_MEMORY;
 use crate::origin::Authority;
-use crate::shared::ProxyContext;
 
 /// Maximum number of pairs of registry and user whose pulls without an authority are remembered.
 const MAX_EARLY_PULLS: usize = 256;
@@ -22,13 +22,13 @@ type EarlyPulls = BTreeMap<(Authority, u32), (Instant, HostTrust)>;
 
 /// What one review leaves for the next.
 #[derive(Default)]
-pub(crate) struct Reviews {
+pub(crate) struct SetupCheckState {
     /// When the last one began. It is locked while one runs.
     began: Arc<tokio::sync::Mutex<Option<Instant>>>,
     early_pulls: Mutex<EarlyPulls>,
 }
 
-impl Reviews {
+impl SetupCheckState {
     /// Records a pull without an authority. A daemon that runs now cannot know the one that is made later.
     pub(crate) async fn note_early_pull(&self, host: &Authority, user: u32) {
         let key = (host.clone(), user);

@@ -38,15 +38,15 @@ pub(crate) fn hold_body(mut request: Request<Body>) -> Request<Body> {
     });
     let wait = async move { drop(timeout(CONTINUE_TIMEOUT, asked.notified()).await) };
     let wait = Some(wait.boxed());
-    request.map(|body| Held { wait, body }.boxed_unsync())
+    request.map(|body| DeferredBody { wait, body }.boxed_unsync())
 }
 
-struct Held {
+struct DeferredBody {
     wait: Option<BoxFuture<'static, ()>>,
     body: Body,
 }
 
-impl hyper::body::Body for Held {
+impl hyper::body::Body for DeferredBody {
     type Data = Bytes;
     type Error = BodyError;
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::page::{self, COMMIT, ERROR_CODE, NO_SUCH_FILE};
 use super::path::Listing;
-use crate::shared::ProxyContext;
+use crate::context::ProxyContext;
 use crate::tools::Site;
 
 fn target_of(request: &Request<()>) -> &str {
@@ -122,14 +122,14 @@ fn is_refusal(answer: &Response<Body>) -> bool {
 
 /// What a response without content says.
 #[derive(PartialEq, Eq)]
-enum Lack {
+enum NegativeResponse {
     Refused,
     /// This commit lacks the file.
     File(String),
     Folder,
 }
 
-impl Lack {
+impl NegativeResponse {
     fn of(answer: &Response<Body>, is_listing: bool) -> Option<Self> {
         let text = |name| answer.headers().get(name)?.to_str().ok();
         if is_refusal(answer) {
@@ -156,9 +156,9 @@ pub(super) fn saw_relayed(
     answer: &Response<Body>,
 ) {
     let is_listing = place.path.is_empty();
-    let found = Lack::of(answer, is_listing).zip(repository_of(shared, place));
+    let found = NegativeResponse::of(answer, is_listing).zip(repository_of(shared, place));
     let Some((lack, repository)) =
-        found.filter(|(lack, it)| *lack == Lack::Refused || it.takes_notes())
+        found.filter(|(lack, it)| *lack == NegativeResponse::Refused || it.takes_notes())
     else {
         return;
     };
@@ -174,27 +174,33 @@ pub(super) fn saw_relayed(
         .ok()
         .filter(|_| is_listing && site.hub == Hub::HuggingFace);
     shared.notes.spawn(Box::pin(async move {
-        let is_known = matches!(&lack, Lack::File(commit) if repository.was_public(commit));
+        let is_known =
+            matches!(&lack, NegativeResponse::File(commit) if repository.was_public(commit));
         let had_login = remove_login(request.headers_mut());
         // A filter in front of the hub may refuse just this client's headers.
-        if lack == Lack::Refused {
+        if lack == NegativeResponse::Refused {
             let agent = HeaderValue::from_static(concat!("dfnode/", env!("CARGO_PKG_VERSION")));
             *request.headers_mut() = [(USER_AGENT, agent)].into_iter().collect();
             *request.uri_mut() = description.unwrap_or_else(|| request.uri().clone());
         }
-        if lack == Lack::Refused || had_login && !is_known {
+        if lack == NegativeResponse::Refused || had_login && !is_known {
             let answer = client.send_in_time(&origin, copy(&request)).await.ok();
             // Only a later answer outweighs the refusal of a client without a login.
             let is_down = answer.as_ref().is_none_or(|it| is_unavailable(it.status()));
-            let stands = lack == Lack::Refused && !had_login && is_down;
-            if !stands && answer.and_then(|it| Lack::of(&it, is_listing)).as_ref() != Some(&lack) {
+            let stands = lack == NegativeResponse::Refused && !had_login && is_down;
+            if !stands
+                && answer
+                    .and_then(|it| NegativeResponse::of(&it, is_listing))
+                    .as_ref()
+                    != Some(&lack)
+            {
                 return;
             }
         }
         match lack {
-            Lack::Refused => repository.close().await,
-            Lack::File(commit) => repository.write_absent(&commit).await,
-            Lack::Folder => {
+            NegativeResponse::Refused => repository.close().await,
+            NegativeResponse::File(commit) => repository.write_absent(&commit).await,
+            NegativeResponse::Folder => {
                 repository
                     .write_page(target_of(&request), &Record::Absent, None)
                     .await;

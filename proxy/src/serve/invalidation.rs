@@ -9,12 +9,12 @@ use dfnode_node::get::{Fetch, GetRequest, RemoveRequest, TaskName};
 use dfnode_node::source::is_credentialed;
 use hyper::{Method, Request};
 
+use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::download::open;
 use crate::serve::file::{has_login, is_shared};
 use crate::serve::range::RequestedRange;
 use crate::serve::uncached::CONDITIONS;
-use crate::shared::ProxyContext;
 use crate::tools::packages;
 
 /// Handles the refusal of a GET or HEAD that was relayed without a first request, such as a conditional one.

@@ -21,8 +21,8 @@ use hyper::header::CONTENT_ENCODING;
 use tracing::warn;
 
 use super::state::key_of;
+use crate::context::ProxyContext;
 use crate::error_response;
-use crate::shared::ProxyContext;
 
 /// The response in the place of a wrong file. A relayed one would be wrong too.
 pub(super) fn refusal(shared: &ProxyContext, mismatch: &Mismatch) -> Response<Body> {
@@ -74,7 +74,7 @@ pub(super) async fn response(
     }
     let content = pinned.content.as_ref().map(ContentName::version);
     let (parts, body) = answer.into_parts();
-    let mut checked = Checked {
+    let mut checked = VerifiedBody {
         shared: Arc::clone(shared),
         length: expected.length(),
         hasher: expected.hasher(),
@@ -110,7 +110,7 @@ pub(super) async fn response(
     Response::from_parts(parts, StreamBody::new(frames).boxed_unsync())
 }
 
-struct Checked {
+struct VerifiedBody {
     shared: Arc<ProxyContext>,
     pinned: Fetch,
     length: u64,
@@ -119,7 +119,7 @@ struct Checked {
     body: Option<Body>,
 }
 
-impl Checked {
+impl VerifiedBody {
     /// The next bytes. The last ones come only after the check.
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let Some(body) = &mut self.body else {

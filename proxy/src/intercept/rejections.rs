@@ -34,7 +34,7 @@ pub(crate) const STEP_MEMORY: Duration = Duration::from_hours(1);
 
 /// A sign that a client has rejected a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sign {
+pub(crate) enum RejectionSign {
     /// It said so.
     Alert,
     /// A program of this local user said so with the alert of Go, in which all engines are written.
@@ -44,7 +44,7 @@ pub(crate) enum Sign {
     Silence(Instant),
 }
 
-impl Sign {
+impl RejectionSign {
     pub(crate) fn of_failed_handshake(
         error: &io::Error,
         opened: Instant,
@@ -66,7 +66,7 @@ impl Sign {
 
 /// Records whether each client accepts the certificate for each host.
 #[derive(Debug, Default)]
-pub(crate) struct Distrust(Mutex<Records>);
+pub(crate) struct CertificateRejections(Mutex<Records>);
 
 type Records = BTreeMap<(Authority, ClientKind), Record>;
 
@@ -128,7 +128,7 @@ impl Record {
     }
 }
 
-impl Distrust {
+impl CertificateRejections {
     /// Why this client's connections to `host` are to be tunnelled, if they are.
     pub(crate) fn reason(&self, host: &Authority, client: ClientKind) -> Option<Bypass> {
         let record = *self.0.lock().get(&(host.clone(), client))?;
@@ -184,24 +184,33 @@ impl Distrust {
     }
 
     /// Records a sign. Returns whether the client is tunnelled because of it.
-    pub(crate) fn note_rejection(&self, host: &Authority, client: ClientKind, sign: Sign) -> bool {
+    pub(crate) fn note_rejection(
+        &self,
+        host: &Authority,
+        client: ClientKind,
+        sign: RejectionSign,
+    ) -> bool {
         let mut records = self.0.lock();
         let record = record_of(&mut records, host, client);
         if record.is_tunnelled() {
             return false;
         }
         record.weight += match sign {
-            Sign::Alert | Sign::EngineAlert(_) => 2,
-            Sign::Silence(opened) if record.count_try(opened) => CONVINCING_WEIGHT,
-            Sign::Silence(_) if record.has_trusted && record.noted.elapsed() < SPARE_TIME => 0,
-            Sign::Silence(_) => 1,
+            RejectionSign::Alert | RejectionSign::EngineAlert(_) => 2,
+            RejectionSign::Silence(opened) if record.count_try(opened) => CONVINCING_WEIGHT,
+            RejectionSign::Silence(_)
+                if record.has_trusted && record.noted.elapsed() < SPARE_TIME =>
+            {
+                0
+            }
+            RejectionSign::Silence(_) => 1,
         };
         if record.has_trusted && record.weight < CONVINCING_WEIGHT {
             return false;
         }
         (record.noted, record.weight, record.tries) = (Instant::now(), 0, None);
         record.tunnel_time = TUNNEL_TIMES.delay(record.earlier_tunnellings);
-        if let Sign::EngineAlert(user) = sign {
+        if let RejectionSign::EngineAlert(user) = sign {
             (record.engine_user, record.trust) = (Some(user), None);
         }
         record.earlier_tunnellings += u32::from(!record.has_trusted);
@@ -244,7 +253,7 @@ mod tests {
     const ENGINE: ClientKind = ClientKind([1; 32]);
     const NPM: ClientKind = ClientKind([2; 32]);
 
-    impl Distrust {
+    impl CertificateRejections {
         fn is_known(&self, host: &Authority, client: ClientKind) -> bool {
             self.reason(host, client).is_some()
         }
@@ -256,10 +265,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_distrusting_client_is_tunnelled_ever_longer() {
-        let (distrust, host) = (Distrust::default(), host());
+        let (distrust, host) = (CertificateRejections::default(), host());
         for times in [1, 2, 4] {
-            assert!(distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now())));
-            assert!(!distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now())));
+            assert!(distrust.note_rejection(&host, NPM, RejectionSign::Silence(Instant::now())));
+            assert!(!distrust.note_rejection(&host, NPM, RejectionSign::Silence(Instant::now())));
             advance((TUNNEL_TIME * times).saturating_sub(Duration::from_secs(1))).await;
             assert!(distrust.is_known(&host, NPM) && !distrust.is_known(&host, ENGINE));
             advance(Duration::from_secs(1)).await;
@@ -269,9 +278,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn spare_connections_are_no_rejections() {
-        let (distrust, host) = (Distrust::default(), host());
+        let (distrust, host) = (CertificateRejections::default(), host());
         distrust.note_request(&host, ENGINE);
-        let leaves = |_| distrust.note_rejection(&host, ENGINE, Sign::Silence(Instant::now()));
+        let leaves =
+            |_| distrust.note_rejection(&host, ENGINE, RejectionSign::Silence(Instant::now()));
         assert!(!(0..20).any(leaves));
         advance(SPARE_TIME).await;
         assert!((0..CONVINCING_WEIGHT).any(leaves));
@@ -279,21 +289,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fourth_try_succeeds_beside_a_trusting_twin() {
-        let (distrust, host) = (Distrust::default(), host());
+        let (distrust, host) = (CertificateRejections::default(), host());
         distrust.note_request(&host, NPM);
         for pause in [1, 0, 100] {
             assert!(!distrust.is_known(&host, NPM));
             advance(Duration::from_millis(pause)).await;
-            distrust.note_rejection(&host, NPM, Sign::Silence(Instant::now()));
+            distrust.note_rejection(&host, NPM, RejectionSign::Silence(Instant::now()));
         }
         assert!(distrust.is_known(&host, NPM));
     }
 
     #[test]
     fn an_installed_authority_frees_only_engines() {
-        let (distrust, host, mut trust) = (Distrust::default(), host(), HostTrust::default());
-        distrust.note_rejection(&host, ENGINE, Sign::EngineAlert(0));
-        distrust.note_rejection(&host, NPM, Sign::Alert);
+        let (distrust, host, mut trust) = (
+            CertificateRejections::default(),
+            host(),
+            HostTrust::default(),
+        );
+        distrust.note_rejection(&host, ENGINE, RejectionSign::EngineAlert(0));
+        distrust.note_rejection(&host, NPM, RejectionSign::Alert);
         distrust.update(0, trust);
         assert_eq!(distrust.reason(&host, ENGINE), Some(Bypass::NotInstalled));
         trust.is_installed = true;
@@ -304,12 +318,12 @@ mod tests {
 
     #[test]
     fn a_request_outweighs_a_single_rejection() {
-        let (distrust, host) = (Distrust::default(), host());
+        let (distrust, host) = (CertificateRejections::default(), host());
         for _ in 0..3 {
             distrust.note_request(&host, ENGINE);
-            assert!(!distrust.note_rejection(&host, ENGINE, Sign::Alert));
+            assert!(!distrust.note_rejection(&host, ENGINE, RejectionSign::Alert));
         }
-        assert!(distrust.note_rejection(&host, ENGINE, Sign::Alert));
+        assert!(distrust.note_rejection(&host, ENGINE, RejectionSign::Alert));
         assert_eq!(distrust.recent_hosts(), [host.clone()].into());
         distrust.note_request(&host, NPM);
         assert!(distrust.recent_hosts().is_empty());
@@ -317,8 +331,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_engine_that_stays_away_is_no_longer_watched() {
-        let (distrust, host) = (Distrust::default(), host());
-        distrust.note_rejection(&host, ENGINE, Sign::EngineAlert(0));
+        let (distrust, host) = (CertificateRejections::default(), host());
+        distrust.note_rejection(&host, ENGINE, RejectionSign::EngineAlert(0));
         distrust.update(0, HostTrust::default());
         advance(TUNNEL_TIME).await;
         assert!(!distrust.may_be_engine(&host, ENGINE));
