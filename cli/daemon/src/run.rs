@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_cluster::Saved;
+use dfnode_cluster::SavedRecord;
 use dfnode_node::ambient::Clock;
 use dfnode_node::cluster_key::KeyOrigin;
 use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
@@ -147,7 +147,7 @@ async fn start_parts(mut state: Box<State>, is_restart: bool) -> Result<Daemon, 
     let (running, membership) = (&mut state.running, &state.membership);
     let own = node_config(&running.settings, membership.clone(), Role::Daemon)?;
     let zone = state.labels.zone().unwrap_or(own.labels.zone);
-    let saved = Saved::load(
+    let saved = SavedRecord::load(
         &own.data,
         &own.keys,
         running.settings.values.admins(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, anyhow};
-use dfnode_cluster::{Saved, Steering, check_card};
+use dfnode_cluster::{SavedRecord, Steering, check_card};
 use dfnode_node::Handle;
 use dfnode_proxy::Proxy;
 use tokio::net::TcpListener;
@@ -77,7 +77,7 @@ impl Services {
     /// `paused` is the proxy of the node before a restart.
     pub(crate) async fn start(
         config: ServicesConfig,
-        saved: Saved,
+        saved: SavedRecord,
         node_labels: BTreeMap<String, String>,
         settings: &Settings,
         node: Handle,

@@ -10,8 +10,8 @@ use std::{env, fs};
 
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
+use dfnode_cluster::commands::desired_state::{Applied, Apply, StartWishedPin};
 use dfnode_cluster::commands::host::ListHosts;
-use dfnode_cluster::commands::wishes::{Applied, Apply, StartWishedPin};
 use dfnode_content::Target;
 use dfnode_daemon::check::cluster_setting;
 use futures::StreamExt as _;

@@ -30,14 +30,14 @@ const USER_OPERATIONS: [&str; 2] = ["list-jobs", "show-job"];
 /// The one who asks.
 #[derive(Debug, Clone)]
 pub(crate) struct Actor {
-    front: Front,
+    front: EntryPoint,
     key: Option<SecretKey>,
     /// The [owner] of the entries that it writes.
     owner: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Front {
+enum EntryPoint {
     Socket(Principal),
     Api(SocketAddr),
 }
@@ -54,7 +54,7 @@ pub(crate) const fn role_for(right: Right) -> Role {
 impl Actor {
     pub(crate) const fn local(who: Principal, key: Option<SecretKey>) -> Self {
         Self {
-            front: Front::Socket(who),
+            front: EntryPoint::Socket(who),
             key,
             owner: None,
         }
@@ -62,7 +62,7 @@ impl Actor {
 
     pub(crate) const fn remote(addr: SocketAddr, key: SecretKey) -> Self {
         Self {
-            front: Front::Api(addr),
+            front: EntryPoint::Api(addr),
             key: Some(key),
             owner: None,
         }
@@ -71,7 +71,7 @@ impl Actor {
     /// A client of the API without a token.
     pub(crate) const fn anonymous(addr: SocketAddr) -> Self {
         Self {
-            front: Front::Api(addr),
+            front: EntryPoint::Api(addr),
             key: None,
             owner: None,
         }
@@ -87,12 +87,12 @@ impl Actor {
     }
 
     pub(crate) const fn is_remote(&self) -> bool {
-        matches!(self.front, Front::Api(_))
+        matches!(self.front, EntryPoint::Api(_))
     }
 
     /// Whether it is this host's root, or the node's own user.
     pub(crate) const fn is_root(&self) -> bool {
-        matches!(self.front, Front::Socket(who) if who.has(Right::Manage))
+        matches!(self.front, EntryPoint::Socket(who) if who.has(Right::Manage))
     }
 
     /// Whether it is neither root nor has a key.
@@ -103,8 +103,8 @@ impl Actor {
     /// The user as whom sources are read.
     pub(crate) const fn caller(&self) -> Caller {
         match self.front {
-            Front::Socket(Principal::Owner(caller) | Principal::User(caller)) => caller,
-            Front::Socket(_) | Front::Api(_) => Caller::REMOTE,
+            EntryPoint::Socket(Principal::Owner(caller) | Principal::User(caller)) => caller,
+            EntryPoint::Socket(_) | EntryPoint::Api(_) => Caller::REMOTE,
         }
     }
 
@@ -118,9 +118,9 @@ impl Actor {
     /// Checks the right to the operation `name`, for the control socket and HTTP alike. A token must always be valid.
     pub(crate) fn admit(&self, store: &RecordStore, right: Right, name: &str) -> Result<(), Error> {
         match (self.front, right) {
-            (Front::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
-            (Front::Api(_), Right::View) if self.key.is_none() => Ok(()),
-            (Front::Socket(who), Right::ViewerRole) if self.key.is_none() => {
+            (EntryPoint::Socket(who), Right::View | Right::Use) if who.has(right) => Ok(()),
+            (EntryPoint::Api(_), Right::View) if self.key.is_none() => Ok(()),
+            (EntryPoint::Socket(who), Right::ViewerRole) if self.key.is_none() => {
                 if who.has(Right::Use) && USER_OPERATIONS.contains(&name) {
                     return Ok(());
                 }
@@ -236,9 +236,9 @@ impl Actor {
     /// The principal whose tasks the actor may know of. A viewer sees the names of all jobs anyway.
     pub(crate) fn sight(&self, record: &RecordStore) -> Principal {
         match self.front {
-            Front::Socket(who) if self.check(&record.lock(), Role::Viewer, "").is_err() => who,
-            Front::Api(_) if self.key.is_none() => Principal::Viewer,
-            Front::Socket(_) | Front::Api(_) => Principal::Program,
+            EntryPoint::Socket(who) if self.check(&record.lock(), Role::Viewer, "").is_err() => who,
+            EntryPoint::Api(_) if self.key.is_none() => Principal::Viewer,
+            EntryPoint::Socket(_) | EntryPoint::Api(_) => Principal::Program,
         }
     }
 
@@ -253,8 +253,8 @@ impl Actor {
     pub(crate) fn via(&self, cx: &Context) -> String {
         let host = cx.config.borrow().name.clone();
         match self.front {
-            Front::Socket(_) => format!("user {} on {host}", self.caller().uid),
-            Front::Api(addr) => format!("{} through {host}", addr.ip().to_canonical()),
+            EntryPoint::Socket(_) => format!("user {} on {host}", self.caller().uid),
+            EntryPoint::Api(addr) => format!("{} through {host}", addr.ip().to_canonical()),
         }
     }
 

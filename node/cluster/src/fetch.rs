@@ -11,7 +11,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::jobs::region;
+use crate::jobs::creation::region;
 
 /// How often a file that has not begun is asked what it waits for.
 const START_POLL: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(crate) enum Step<'a> {
 pub(crate) type Watcher<'a> = &'a (dyn Fn(Step<'_>) + Sync);
 
 /// A download that its source has accepted.
-pub(crate) struct Begun {
+pub(crate) struct StartedFetch {
     caller: Caller,
     pub(crate) request: Fetch,
     download: Download,
@@ -41,7 +41,7 @@ pub(crate) struct Begun {
 }
 
 /// A version that is in the cache.
-pub(crate) struct Fetched {
+pub(crate) struct CachedVersion {
     pub(crate) task: TaskId,
     /// The task of its file. It differs from `task` if the version lies aside.
     pub(crate) file_task: TaskId,
@@ -57,7 +57,7 @@ pub(crate) async fn begin(
     caller: Caller,
     request: Fetch,
     watch: Watcher<'_>,
-) -> Result<Begun, GetError> {
+) -> Result<StartedFetch, GetError> {
     match Box::pin(begin_once(node, caller, request.clone(), watch)).await {
         Err(error) => {
             let request = region::corrected(&request, &error).ok_or(error)?;
@@ -72,7 +72,7 @@ async fn begin_once(
     caller: Caller,
     request: Fetch,
     watch: Watcher<'_>,
-) -> Result<Begun, GetError> {
+) -> Result<StartedFetch, GetError> {
     let mut download = Box::pin(node.fetch(caller, request.clone().for_keeping())).await?;
     watch(Step::Requested(download.wait_reason()));
     let started = loop {
@@ -86,7 +86,7 @@ async fn begin_once(
     if let Some((started, store)) = started.as_ref().zip(node.hooks().store()) {
         hold.add(&store, started.task);
     }
-    Ok(Begun {
+    Ok(StartedFetch {
         caller,
         request,
         download,
@@ -105,14 +105,14 @@ async fn start_of(download: &mut Download) -> Result<Started, GetError> {
     }
 }
 
-impl Begun {
+impl StartedFetch {
     /// Adds the version to `hold`, and waits until it is whole. Returns `None` if the file does not go into the cache.
     pub(crate) async fn finish(
         self,
         node: &Handle,
         hold: &Mutex<UnsavedHold>,
         watch: Watcher<'_>,
-    ) -> Result<Option<Fetched>, GetError> {
+    ) -> Result<Option<CachedVersion>, GetError> {
         let (caller, request) = (self.caller, self.request.clone());
         if let Some(fetched) = Box::pin(self.follow(node, hold, watch)).await? {
             return Ok(Some(fetched));
@@ -127,7 +127,7 @@ impl Begun {
         node: &Handle,
         hold: &Mutex<UnsavedHold>,
         watch: Watcher<'_>,
-    ) -> Result<Option<Fetched>, GetError> {
+    ) -> Result<Option<CachedVersion>, GetError> {
         watch(Step::Requested(self.download.wait_reason()));
         let mut current = None;
         loop {
@@ -163,7 +163,7 @@ impl Begun {
                 }
                 GetEvent::Restarted => watch(Step::Progress(0, None)),
                 GetEvent::Done(summary) => {
-                    return Ok(current.map(|(task, version, inode)| Fetched {
+                    return Ok(current.map(|(task, version, inode)| CachedVersion {
                         file_task: self.download.file_task().unwrap_or(task),
                         task,
                         version,

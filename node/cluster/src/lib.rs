@@ -23,17 +23,17 @@
 mod actor;
 mod api;
 pub mod commands;
+mod concurrency;
 mod context;
 mod entries;
 mod error;
 mod fetch;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
-mod in_flight;
+mod handler_state;
 pub mod jobs;
 mod members;
 mod parent;
-mod parts;
 pub mod problems;
 mod record;
 mod share_limit;
@@ -48,6 +48,6 @@ pub use dfnode_record::{PublicKey, Role, SecretKey, Signer};
 pub use error::Error;
 pub use members::roster::{Label, check_card};
 pub use record::audit::AuditLine;
-pub use record::saved::Saved;
+pub use record::saved::SavedRecord;
 pub use share_limit::ShareLimit;
 pub use steering::Steering;

@@ -52,7 +52,7 @@ const MAX_TRANSFERS: usize = 512;
 const START_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What all requests of children share.
-pub(crate) struct Children {
+pub(crate) struct ChildContext {
     jobs: Arc<Jobs>,
     anonymous: Anonymous,
     transfers: Arc<Semaphore>,
@@ -61,7 +61,7 @@ pub(crate) struct Children {
 
 /// The bytes that a child asks for.
 #[derive(Debug)]
-struct Wanted {
+struct RequestedRange {
     url: Url,
     /// The name of a registry's blob.
     content: Option<ContentName>,
@@ -71,13 +71,13 @@ struct Wanted {
 }
 
 /// The wanted range of one version, as far as the file reaches.
-struct Supply {
+struct ServedRange {
     version: VersionId,
     length: u64,
     chunks: BoxStream<'static, Result<Bytes, Reason>>,
 }
 
-impl Children {
+impl ChildContext {
     pub(crate) fn new(jobs: Arc<Jobs>) -> Self {
         Self {
             jobs,
@@ -103,7 +103,7 @@ impl Children {
         let response = if node.is_some_and(|node| self.jobs.members.roster().get(&node).is_some()) {
             Err(Reason::OwnCluster)
         } else if let Some(url) = field("url") {
-            let wanted = Wanted::parse(&url, field("digest").as_deref(), &head.headers);
+            let wanted = RequestedRange::parse(&url, field("digest").as_deref(), &head.headers);
             let wanted = wanted.map_err(|what| Error::Invalid(what.to_owned()))?;
             Box::pin(self.transfer(actor, &wanted)).await
         } else {
@@ -119,7 +119,7 @@ impl Children {
     async fn transfer(
         &self,
         actor: &Actor,
-        wanted: &Wanted,
+        wanted: &RequestedRange,
     ) -> Result<hyper::http::Result<Response<Body>>, Reason> {
         let permit = Arc::clone(&self.transfers).try_acquire_owned();
         let permit = permit.map_err(|_| Reason::Unavailable)?;
@@ -147,7 +147,7 @@ impl Children {
             .body(self.body(chunks.boxed(), permit)))
     }
 
-    async fn open(&self, actor: &Actor, wanted: &Wanted) -> Result<Supply, Reason> {
+    async fn open(&self, actor: &Actor, wanted: &RequestedRange) -> Result<ServedRange, Reason> {
         let jobs = &self.jobs;
         let policy = jobs.cx.node.hooks().policy();
         let is_blocked = policy.check_request(&wanted.fetch()).is_err();
@@ -200,7 +200,7 @@ impl Children {
     }
 }
 
-impl Wanted {
+impl RequestedRange {
     fn parse(url: &str, digest: Option<&str>, headers: &HeaderMap) -> Result<Self, &'static str> {
         let url: Url = url.parse().map_err(|_| "`url` is invalid")?;
         let digest = digest.map(str::parse::<Digest>).transpose();
@@ -302,7 +302,8 @@ pub(crate) fn describe() -> Value {
 pub(crate) fn read_request(text: &str) -> Option<(Url, Range<u64>)> {
     let mut lines = text.lines();
     let (url, range) = (lines.next()?, lines.next()?.parse().ok()?);
-    let wanted = Wanted::parse(url, lines.next(), &HeaderMap::from_iter([(RANGE, range)])).ok()?;
+    let wanted =
+        RequestedRange::parse(url, lines.next(), &HeaderMap::from_iter([(RANGE, range)])).ok()?;
     Some((wanted.url, wanted.range))
 }
 
@@ -314,7 +315,7 @@ mod tests {
     fn only_plain_requests_are_taken() {
         let parse = |url: &str, digest: Option<&str>, range: &str| {
             let headers = HeaderMap::from_iter([(RANGE, range.parse().unwrap())]);
-            Wanted::parse(url, digest, &headers).map(|wanted| wanted.range)
+            RequestedRange::parse(url, digest, &headers).map(|wanted| wanted.range)
         };
         let [digest, other] = ["a", "b"].map(|digit| format!("sha256:{}", digit.repeat(64)));
         let blob = format!("https://h/v2/a/blobs/{digest}");

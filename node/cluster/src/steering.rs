@@ -14,17 +14,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::actor::Actor;
-use crate::commands;
 use crate::context::{Config, Context};
 use crate::entries::setting::{self, ClusterSettings, Followed, Obstacle};
+use crate::handler_state::Parts;
 use crate::members::Members;
-use crate::parent::Children;
-use crate::parts::Parts;
-use crate::record::saved::Saved;
+use crate::parent::ChildContext;
+use crate::record::saved::SavedRecord;
 use crate::record::{self, RecordStore, sync};
 use crate::view::{View, problems};
 use crate::volumes::Volumes;
-use crate::{jobs, shares};
+use crate::{commands, jobs, shares};
 
 /// How long a stop waits for the disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,14 +37,14 @@ pub struct Steering {
 }
 
 impl Steering {
-    /// Starts beside a node that was given the [policy](Saved::policy) of `saved`. `node_labels` are the host's labels in
+    /// Starts beside a node that was given the [policy](SavedRecord::policy) of `saved`. `node_labels` are the host's labels in
     /// Kubernetes.
     ///
     /// # Errors
     /// If the node's key cannot be read again.
     #[dfnode_base::compiled_once]
     pub async fn start(
-        saved: Saved,
+        saved: SavedRecord,
         config: Config,
         node_labels: BTreeMap<String, String>,
         node: Handle,
@@ -66,7 +65,7 @@ impl Steering {
             volumes: Volumes::start(&jobs, &data),
             shares: shares::start(&jobs, &data),
             view: View::start(&jobs, data),
-            children: Children::new(Arc::clone(&jobs)),
+            children: ChildContext::new(Arc::clone(&jobs)),
             jobs,
             record,
         });

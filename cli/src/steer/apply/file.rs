@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::{Args as _, Command, FromArgMatches as _};
-use dfnode_cluster::commands::wishes::Apply;
+use dfnode_cluster::commands::desired_state::Apply;
 use dfnode_daemon::check::cluster_setting;
 use serde::Deserialize;
 use serde_json::Value;

@@ -28,19 +28,19 @@ use url::form_urlencoded;
 
 use crate::actor::Actor;
 use crate::error::Error;
-use crate::parts::Parts;
+use crate::handler_state::Parts;
 
 const MAX_BODY_BYTES: usize = 256 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) type Responding = BoxFuture<'static, Result<Response<Body>, Error>>;
-type Handler = dyn Fn(Admitted) -> Responding + Send + Sync;
+pub(crate) type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Error>>;
+type Handler = dyn Fn(AuthorizedRequest) -> ResponseFuture + Send + Sync;
 type JsonHandler = dyn Fn(&Parts, Actor, Value) -> Result<BoxFuture<'static, Result<Value, Error>>, Error>
     + Send
     + Sync;
 
 /// A request whose sender has the right of its row.
-pub(crate) struct Admitted {
+pub(crate) struct AuthorizedRequest {
     parts: Arc<Parts>,
     actor: Actor,
     call: HttpCall,
@@ -71,7 +71,7 @@ pub(crate) fn serve(mut row: Row, parts: &Weak<Parts>, handler: Box<Handler>) ->
 
 /// Like [`serve`], for a request and a reply in JSON.
 pub(crate) fn serve_json(row: Row, parts: &Weak<Parts>, start: Arc<JsonHandler>) -> Row {
-    let handler = move |Admitted { parts, actor, call }| -> Responding {
+    let handler = move |AuthorizedRequest { parts, actor, call }| -> ResponseFuture {
         let start = Arc::clone(&start);
         Box::pin(async move {
             let running = start(&parts, actor, read_json(call).await?)?;
@@ -81,12 +81,14 @@ pub(crate) fn serve_json(row: Row, parts: &Weak<Parts>, start: Arc<JsonHandler>)
     serve(row, parts, Box::new(handler))
 }
 
-pub(crate) fn send_content(Admitted { parts, actor, call }: Admitted) -> Responding {
+pub(crate) fn send_content(
+    AuthorizedRequest { parts, actor, call }: AuthorizedRequest,
+) -> ResponseFuture {
     let (head, _) = call.request.into_parts();
     Box::pin(async move { parts.children.respond(&actor, &head).await })
 }
 
-fn admit(row: &Row, parts: Arc<Parts>, call: HttpCall) -> Result<Admitted, Error> {
+fn admit(row: &Row, parts: Arc<Parts>, call: HttpCall) -> Result<AuthorizedRequest, Error> {
     let headers = call.request.headers();
     let actor = if row.right == Right::View && !headers.contains_key(AUTHORIZATION) {
         Actor::anonymous(call.client.addr)
@@ -94,7 +96,7 @@ fn admit(row: &Row, parts: Arc<Parts>, call: HttpCall) -> Result<Admitted, Error
         authenticate(headers, call.client)?
     };
     actor.admit(&parts.record, row.right, row.name)?;
-    Ok(Admitted { parts, actor, call })
+    Ok(AuthorizedRequest { parts, actor, call })
 }
 
 /// Reads a client's token. It is the bearer's, or the password of any user.

@@ -4,14 +4,14 @@
 pub mod access;
 mod block_scope;
 pub mod blocks;
-mod fronts;
+pub mod desired_state;
+mod handlers;
 pub mod host;
 pub mod removal;
 pub mod report;
 mod setting_effect;
 pub mod settings;
 pub mod view;
-pub mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -30,7 +30,8 @@ use serde_json::Value;
 
 use self::access::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, RevokeRole};
 use self::blocks::{AddBlock, BlockChange, BlockView, ListBlocks, RemoveBlock};
-pub use self::fronts::WithKey;
+use self::desired_state::{Applied, Apply, StartWishedPin};
+pub use self::handlers::WithKey;
 use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
 use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
 use self::report::ObeyEntry;
@@ -39,17 +40,16 @@ use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, Unset
 use self::view::{
     ExplainDownload, FindContent, FindDownloads, FindHosts, ListProblems, ShowCluster,
 };
-use self::wishes::{Applied, Apply, StartWishedPin};
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
+use crate::handler_state::Parts;
 use crate::jobs::{
-    self, CancelJob, Has, HasReply, Here, JobView, JobsHere, ListJobs, OfferVersion, ReadClock,
-    ShowJob, StartJob, TryLogin,
+    self, CancelJob, Has, HasReply, HostJobState, JobView, JobsHere, ListJobs, OfferVersion,
+    ReadClock, ShowJob, StartJob, TryLogin,
 };
 use crate::members::declined::{self, ListDeclined};
 use crate::members::label_set::LabelSet;
 use crate::members::label_sync::{self, PullLabels};
-use crate::parts::Parts;
 pub use crate::record::Written;
 use crate::record::audit::AuditLine;
 use crate::record::list_sync::{self, PullList};
@@ -69,7 +69,7 @@ type Reply<T> = Result<T, Error>;
 dfnode_node::operations! {
     pub(crate) fn rows(Weak<Parts>);
 
-    fronts::with_key {
+    handlers::with_key {
         "start-job":      WithKey<StartJob>        => Reply<JobView>,           OperatorRole, jobs::start_job, POST "/api/v1/jobs";
         "list-jobs":      WithKey<ListJobs>        => Reply<Vec<JobView>>,      ViewerRole,   jobs::list,      GET "/api/v1/jobs";
         "show-job":       WithKey<ShowJob>         => Reply<JobView>,           ViewerRole,   jobs::show,      GET "/api/v1/jobs/{job}";
@@ -92,8 +92,8 @@ dfnode_node::operations! {
         "list-roles":     WithKey<ListRoles>       => Reply<Vec<KeyView>>,      ViewerRole,   access::list,    GET "/api/v1/roles";
         "revoke-role":    WithKey<RevokeRole>      => Reply<Resigned>,          AdminRole,    access::revoke,  POST "/api/v1/roles/{name}/revoke";
         "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    access::adopt,   POST "/api/v1/adopt";
-        "apply":          WithKey<Apply>           => Reply<Applied>,           ViewerRole,   wishes::apply;
-        "apply-pin":      WithKey<StartWishedPin>  => Reply<JobView>,           OperatorRole, wishes::start_pin;
+        "apply":          WithKey<Apply>           => Reply<Applied>,           ViewerRole,   desired_state::apply;
+        "apply-pin":      WithKey<StartWishedPin>  => Reply<JobView>,           OperatorRole, desired_state::start_pin;
         "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   host::audit,     GET "/api/v1/audit";
         "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          host::list,      GET "/api/v1/hosts";
         "list-problems":  WithKey<ListProblems>    => Reply<Vec<Problem>>,      View,         view::problems;
@@ -106,7 +106,7 @@ dfnode_node::operations! {
         "reload-host":    WithKey<Reload>          => Reply<Value>,             AdminRole,    host::reload,    POST "/api/v1/reload";
         "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    host::stop,      POST "/api/v1/stop";
     }
-    fronts::without_key {
+    handlers::without_key {
         "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
         "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
         "obey-entry":   ObeyEntry       => Outcome,             Member, report::obey;
@@ -116,7 +116,7 @@ dfnode_node::operations! {
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "pull-labels":  PullLabels      => Vec<Arc<LabelSet>>,  Member, label_sync::sets;
         "offer-version": OfferVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
-        "jobs-here":    JobsHere        => BTreeMap<u32, Here>, Member, jobs::jobs_here;
+        "jobs-here":    JobsHere        => BTreeMap<u32, HostJobState>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;
         "summarize":    Summarize       => Summary,             Member, summarize;
@@ -125,15 +125,15 @@ dfnode_node::operations! {
         "release-volume": ReleaseVolume => (),           Manage, volumes::release;
         "list-volumes":   ListVolumes   => Vec<PathBuf>, Manage, volumes::list;
     }
-    fronts::http_only {
+    handlers::http_only {
         "harbor-health",  OperatorRole, harbor::health,  GET "/healthy";
         "harbor-preheat", OperatorRole, harbor::preheat, POST "/oapi/v1/jobs";
         "harbor-job",     ViewerRole,   harbor::show,    GET "/oapi/v1/jobs/{job}";
     }
-    fronts::for_children {
+    handlers::for_children {
         "content", ViewerRole, api::send_content, GET CONTENT_PATH;
     }
-    fronts::description {
+    handlers::description {
         /// This description.
         "openapi", View, all_rows, GET openapi::PATH;
     }

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 ///
 /// A copy is only a pointer, so that all states of a growing list share their files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Listed", into = "Listed")]
-pub(crate) struct File(Arc<Facts>);
+#[serde(try_from = "StoredFile", into = "StoredFile")]
+pub(crate) struct File(Arc<FileMetadata>);
 
 /// What a list says of a [`File`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct FileMetadata {
     pub(crate) name: ReplicaName,
     pub(crate) task: TaskId,
     pub(crate) version: VersionId,
@@ -37,7 +37,7 @@ impl File {
         url: String,
         base: Option<Address>,
     ) -> Self {
-        Self(Arc::new(Facts {
+        Self(Arc::new(FileMetadata {
             task: name.task(),
             name,
             version,
@@ -49,15 +49,15 @@ impl File {
 }
 
 impl Deref for File {
-    type Target = Facts;
+    type Target = FileMetadata;
 
-    fn deref(&self) -> &Facts {
+    fn deref(&self) -> &FileMetadata {
         &self.0
     }
 }
 
 #[derive(Serialize, Deserialize)]
-struct Listed(
+struct StoredFile(
     String,
     String,
     u64,
@@ -65,7 +65,7 @@ struct Listed(
     #[serde(default, skip_serializing_if = "Option::is_none")] Option<Address>,
 );
 
-impl From<File> for Listed {
+impl From<File> for StoredFile {
     fn from(file: File) -> Self {
         let name = match &file.name {
             ReplicaName::Task(task) => task.to_string(),
@@ -81,10 +81,12 @@ impl From<File> for Listed {
     }
 }
 
-impl TryFrom<Listed> for File {
+impl TryFrom<StoredFile> for File {
     type Error = &'static str;
 
-    fn try_from(Listed(name, version, length, url, base): Listed) -> Result<Self, Self::Error> {
+    fn try_from(
+        StoredFile(name, version, length, url, base): StoredFile,
+    ) -> Result<Self, Self::Error> {
         let name = match bytes_of(&name) {
             Some(task) => ReplicaName::Task(TaskId::from_bytes(task)),
             None => ReplicaName::Content(name.parse().map_err(|_| "no digest")?),

@@ -1,4 +1,4 @@
-//! A job's entries in the record: the operator's [`Spec`], and the asking host's [`Feed`] and lists of files.
+//! A job's entries in the record: the operator's [`Spec`], and the asking host's [`SourceProgress`] and lists of files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -33,7 +33,7 @@ pub(crate) type AllJobs = BTreeMap<u32, Arc<Job>>;
 /// How far the asking host is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Feed {
+pub(crate) struct SourceProgress {
     /// The sum of the lengths that the source has named so far.
     pub(crate) bytes: u64,
     /// The number of files.
@@ -102,7 +102,7 @@ pub(crate) struct Job {
     pub(crate) id: u32,
     pub(crate) spec: Spec,
     pub(crate) asking_host: PeerId,
-    pub(crate) feed: Feed,
+    pub(crate) feed: SourceProgress,
     /// Those that this host knows of.
     pub(crate) files: Files,
     /// What this host has of the lists of its files and its notes that are outside the record.
@@ -141,7 +141,11 @@ pub(crate) fn new_id(record: &Record, ids: Range<u32>) -> u32 {
 }
 
 /// The files that this host knows of, and whether they are all.
-fn files_of(feed: &Feed, entries: &[Arc<Entry>], outside: Option<&List>) -> (Files, bool) {
+fn files_of(
+    feed: &SourceProgress,
+    entries: &[Arc<Entry>],
+    outside: Option<&List>,
+) -> (Files, bool) {
     if let Some(list) = outside.filter(|it| Some(&it.id) == feed.file_list.as_ref()) {
         return (list.files.clone(), feed.lists.is_some());
     }
@@ -170,7 +174,7 @@ impl Job {
         spec.names = spec.names.iter().map(|name| printable(name)).collect();
         let feed_key = feed_key(&own.body.key);
         let feed = children.iter().find(|entry| entry.body.key == feed_key);
-        let feed: Feed = feed.and_then(|entry| entry.value()).unwrap_or_default();
+        let feed: SourceProgress = feed.and_then(|entry| entry.value()).unwrap_or_default();
         let (mut files, has_files) = files_of(&feed, children, outside[0].as_deref());
         let is_listed = has_files
             && feed.notes <= Some(listed_in::<JobNote>(children, NOTES).len())
@@ -298,9 +302,9 @@ impl Job {
                 ..Spec::default()
             },
             asking_host: crate::members::roster::example(2, |_| {}).0.peer,
-            feed: Feed {
+            feed: SourceProgress {
                 lists: Some(1),
-                ..Feed::default()
+                ..SourceProgress::default()
             },
             files: vec![File::new(
                 ReplicaName::Task(task),

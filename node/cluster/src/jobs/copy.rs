@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::batch::Batch;
-use super::progress::Problem;
+use super::source::batch::Batch;
 use super::state::MAX_COPIES;
-use super::versions::{Held, can_change, follows};
+use super::status::progress::Problem;
+use super::versions::{HeldAmount, can_change, follows};
 use super::{Jobs, holders};
 use crate::entries::job::{File, Job};
 
@@ -284,14 +284,14 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
     }
 }
 
-fn held(jobs: &Jobs, job: &Job, file: &File) -> Option<Held> {
+fn held(jobs: &Jobs, job: &Job, file: &File) -> Option<HeldAmount> {
     let (store, mut all) = (jobs.cx.node.hooks().store()?, jobs.local.lock());
     let local = all.entry(job.id).or_default();
     if local.is_secured
         && job.files.len() > MAX_EXACT_FILES
         && store.has_all(local.versions.place(&store, file))
     {
-        return Some(Held::All);
+        return Some(HeldAmount::All);
     }
     Some(local.versions.held(&store, job, file))
 }
@@ -301,13 +301,13 @@ async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize, batch: &Batch<'_>) -> Re
     // No other host has to keep such a file, so the views tell of its loss after one search. Later passes try again.
     let is_only_copy = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
     let mut attempt = 0;
-    while held(jobs, &job, file).is_some_and(|held| held != Held::All) {
+    while held(jobs, &job, file).is_some_and(|held| held != HeldAmount::All) {
         jobs.local.lock().entry(job.id).or_default().is_secured = false;
         attempt += 1;
         batch.join();
         let mut outcome = replicate(jobs, &job, file, None).await;
         let is_elsewhere = match &outcome {
-            Ok(()) => held(jobs, &job, file) != Some(Held::All),
+            Ok(()) => held(jobs, &job, file) != Some(HeldAmount::All),
             Err(GetError::NoSource | GetError::SourceFailed { .. }) => {
                 job.is_listed && attempt > 1 && file.length > 0
             }
@@ -408,7 +408,7 @@ async fn replicate(
         name: file.name.clone(),
         version: offered.map_or(file.version, |it| it.version),
         url: file.url.parse().map_err(unreadable)?,
-        wants_newest: held(jobs, job, file) == Some(Held::Other),
+        wants_newest: held(jobs, job, file) == Some(HeldAmount::Other),
         offered: None,
         base: file.base.as_ref().map(|base| base.task()),
         job: Some(job.id),
@@ -417,9 +417,9 @@ async fn replicate(
     let _permit = jobs.copies.acquire().await;
     replica.offered = offered.map(|it| it.after(began.elapsed()).age);
     let bytes = || match held(jobs, job, file)? {
-        Held::All => None,
-        Held::Bytes(bytes) => Some(bytes),
-        Held::Other => Some(jobs.cx.node.hooks().store()?.summary(file.task)?.bytes),
+        HeldAmount::All => None,
+        HeldAmount::Bytes(bytes) => Some(bytes),
+        HeldAmount::Other => Some(jobs.cx.node.hooks().store()?.summary(file.task)?.bytes),
     };
     let hooks = jobs.cx.node.hooks();
     let copying = hooks.replicate(replica);

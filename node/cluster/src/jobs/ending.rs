@@ -8,8 +8,8 @@ use dfnode_record::Entry;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
-use super::view::{JobState, JobView};
-use crate::entries::job::{AllJobs, End, Feed, Job, PREFIX, Spec};
+use super::status::view::{JobState, JobView};
+use crate::entries::job::{AllJobs, End, Job, PREFIX, SourceProgress, Spec};
 use crate::entries::share::Share;
 
 /// If all is read and the hosts gain nothing for this long, a preheat fails and a pin counts as short. That is enough for
@@ -21,9 +21,14 @@ const PROBLEM_TIMEOUT: Duration = Duration::from_mins(1);
 const GRACE: Duration = Duration::from_secs(3);
 
 /// The last entry of a preheat, if it ends. Its hosts have gained nothing for `idle`.
-pub(super) fn of_preheat(job: &Job, view: JobView, idle: Duration, unix_ms: u64) -> Option<Feed> {
+pub(super) fn of_preheat(
+    job: &Job,
+    view: JobView,
+    idle: Duration,
+    unix_ms: u64,
+) -> Option<SourceProgress> {
     let shortfall = (view.state != JobState::Ready).then(|| view.shortfall());
-    (view.state != JobState::Running || idle > STALL_TIMEOUT).then(|| Feed {
+    (view.state != JobState::Running || idle > STALL_TIMEOUT).then(|| SourceProgress {
         error: view.error.or(shortfall),
         end: Some(End {
             unix_ms,
@@ -104,7 +109,7 @@ pub(crate) fn unwanted_files(
 mod tests {
     use super::*;
     use crate::jobs::placement::place;
-    use crate::jobs::progress::{Here, Problem, Survey};
+    use crate::jobs::status::progress::{HostJobState, Problem, Survey};
     use crate::members::roster::{Roster, example};
 
     #[test]
@@ -121,10 +126,10 @@ mod tests {
             (false, Some(Problem::NoCopy), Duration::ZERO, Some(lost)),
         ] {
             let mut survey = Survey::default();
-            let here = Here {
+            let here = HostJobState {
                 is_ready,
                 problem,
-                ..Here::default()
+                ..HostJobState::default()
             };
             survey.replies.insert(job.asking_host, here);
             let view = JobView::of(&job, String::new(), &roster, &placement, &survey);
@@ -155,10 +160,10 @@ mod tests {
         for (problem, limit) in [(None, STALL_TIMEOUT), (silent, PROBLEM_TIMEOUT)] {
             let mut survey = Survey::default();
             let stalled = [(0, 1), (1, 1), (2, 1), (3, 2)].map(|(step, bytes)| {
-                let here = Here {
+                let here = HostJobState {
                     bytes,
                     problem: problem.clone(),
-                    ..Here::default()
+                    ..HostJobState::default()
                 };
                 survey.replies.insert(job.asking_host, here);
                 let view = JobView::of(&job, String::new(), &roster, &placement, &survey);

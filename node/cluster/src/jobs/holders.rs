@@ -199,9 +199,9 @@ fn newest(found: &[(OfferedVersion, Instant)], now: Instant) -> Option<OfferedVe
 
 /// The holders of all pins, as the node sees them.
 #[derive(Debug)]
-struct OfPins(Weak<Jobs>);
+struct PinHolders(Weak<Jobs>);
 
-impl Holders for OfPins {
+impl Holders for PinHolders {
     fn is_listed(&self, task: TaskId) -> bool {
         let Some(jobs) = self.0.upgrade() else {
             return false;
@@ -257,7 +257,7 @@ impl Holders for OfPins {
 }
 
 pub(super) fn start(jobs: &Arc<Jobs>) {
-    let holders = OfPins(Arc::downgrade(jobs));
+    let holders = PinHolders(Arc::downgrade(jobs));
     jobs.cx.node.hooks().set_holders(Box::new(holders));
 }
 

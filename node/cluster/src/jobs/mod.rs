@@ -14,64 +14,44 @@
 //! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
 //!   up, with a `forecast`. `findings` has what the list of problems says of jobs, such as their `stalls`.
 
-mod batch;
 mod blocked;
 mod catalogue;
 mod copy;
+pub(crate) mod creation;
 pub(crate) mod ending;
-pub(crate) mod findings;
-mod follow;
-mod forecast;
-mod here;
 mod holders;
-mod hubs;
 pub(crate) mod keeping;
-pub(crate) mod listing;
 mod manage;
 mod names;
-mod packs;
 mod placement;
-mod presence;
-mod progress;
-mod publicity;
-mod readers;
-mod reading;
-pub(crate) mod region;
-mod request;
-mod resolve;
-mod restart;
-mod retries;
 pub(crate) mod shares;
-mod source;
-mod stalls;
+pub(crate) mod source;
 mod state;
-mod survey;
-mod variant;
+pub(crate) mod status;
 mod versions;
-mod view;
 
 use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) use self::catalogue::enter_jobs;
-pub(crate) use self::here::{JobsHere, jobs_here};
+pub use self::creation::request::{Prepared, StartJob};
+pub(crate) use self::creation::request::{check_hosts, record_failure, start_job};
+pub(crate) use self::creation::resolve::patterns;
 pub(crate) use self::holders::{OfferVersion, offer_version};
 pub(crate) use self::keeping::{ReadClock, check_clock, own_problem, read_clock};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
 pub(crate) use self::names::without_version;
-pub(crate) use self::presence::has;
-pub use self::presence::{Has, HasReply};
-pub(crate) use self::progress::{Here, is_lack_of_room};
-pub use self::readers::TryLogin;
-pub(crate) use self::readers::try_login;
-pub use self::request::{Prepared, StartJob};
-pub(crate) use self::request::{check_hosts, record_failure, start_job};
-pub(crate) use self::resolve::patterns;
 pub(crate) use self::state::Jobs;
-pub(crate) use self::survey::views;
+pub(crate) use self::status::local::{JobsHere, jobs_here};
+pub(crate) use self::status::presence::has;
+pub use self::status::presence::{Has, HasReply};
+pub use self::status::private_readers::TryLogin;
+pub(crate) use self::status::private_readers::try_login;
+pub(crate) use self::status::progress::{HostJobState, is_lack_of_room};
+pub(crate) use self::status::survey::views;
+pub use self::status::view::{Forecast, JobState, JobView};
 pub(crate) use self::versions::pinned_ids;
-pub use self::view::{Forecast, JobState, JobView};
 pub use crate::entries::job::HostProgress;
 use crate::record::RecordStore;
 
@@ -96,7 +76,7 @@ pub(crate) fn unsurveyed(
             String::new(),
             roster,
             &placement,
-            &progress::Survey::default(),
+            &status::progress::Survey::default(),
         )
     };
     read(record, &[].into(), &AllJobs::new(), 0)
@@ -110,13 +90,13 @@ pub(crate) fn start(record: &Arc<RecordStore>, data: &Path) -> Arc<Jobs> {
     let jobs = Arc::new(Jobs::new(record, data));
     keeping::restore_entries(&jobs);
     jobs.restore();
-    jobs.cx.spawn(follow::run(Arc::clone(&jobs)));
+    jobs.cx.spawn(status::refresh::run(Arc::clone(&jobs)));
     holders::start(&jobs);
     catalogue::start(&jobs);
-    jobs.cx.spawn(publicity::run(Arc::clone(&jobs)));
-    restart::resume(&jobs);
+    jobs.cx.spawn(source::publicity::run(Arc::clone(&jobs)));
+    source::restart::resume(&jobs);
     jobs.cx
-        .spawn(listing::serve_older_members(Arc::clone(&jobs)));
+        .spawn(source::listing::serve_older_members(Arc::clone(&jobs)));
     let (own, mut changes) = (Arc::clone(&jobs), record.subscribe());
     jobs.cx.spawn(async move {
         while changes.changed().await.is_ok() {

@@ -8,7 +8,8 @@ use dfnode_content::Target;
 use dfnode_content::catalogue::Resolved;
 use dfnode_node::get::Fetch;
 
-use super::{Jobs, variant};
+use super::Jobs;
+use super::creation::variant;
 use crate::entries::job::{AllJobs, Job, Spec, Variant};
 use crate::error::printable;
 
@@ -27,7 +28,7 @@ pub(super) enum Relation {
 }
 
 /// A name that a command was given.
-pub(super) struct Wanted {
+pub(super) struct NameQuery {
     pub(super) target: Target,
     variant: Variant,
 }
@@ -126,7 +127,7 @@ pub(crate) fn without_version(name: &str) -> String {
     name.trim_end_matches('/').to_owned()
 }
 
-impl Wanted {
+impl NameQuery {
     pub(super) async fn new(jobs: &Jobs, target: Target) -> Self {
         let mut request = None;
         if let Some(url) = target.url() {
@@ -248,7 +249,7 @@ pub(super) async fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     let Ok(target) = text.parse() else {
         return Vec::new();
     };
-    let wanted = Wanted::new(jobs, target).await;
+    let wanted = NameQuery::new(jobs, target).await;
     wanted.closest(jobs, Relation::AsTyped, |_| true)
 }
 
@@ -355,7 +356,7 @@ mod tests {
                 let target: Target = format!("{name}{query}").parse().unwrap();
                 let request = target.url().cloned().map(Fetch::new);
                 let variant = variant::of(&target, request.as_ref());
-                assert_eq!(Wanted { target, variant }.relation(&job), Some(expected));
+                assert_eq!(NameQuery { target, variant }.relation(&job), Some(expected));
             }
         }
     }

@@ -1,5 +1,13 @@
 //! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
 
+pub(super) mod batch;
+pub(crate) mod listing;
+pub(super) mod packs;
+pub(super) mod publicity;
+pub(super) mod read_state;
+pub(super) mod restart;
+pub(super) mod retries;
+
 use std::collections::LinkedList;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,18 +32,19 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::batch::Batch;
+use self::batch::Batch;
+use self::listing::{Listing, write_notes};
+use self::packs::{Pack, Packs, return_to_packs};
+use self::read_state::ReadState;
+use self::retries::Retries;
 use super::keeping::source_error;
-use super::listing::{Listing, write_notes};
-use super::packs::{Pack, Packs, return_to_packs};
-use super::reading::Reading;
-use super::retries::Retries;
-use super::{Jobs, ending, survey};
+use super::status::survey;
+use super::{Jobs, ending};
+use crate::concurrency::InFlight;
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, feed_key, key_of};
+use crate::entries::job::{File, SourceProgress, feed_key, key_of};
 use crate::error::Error;
-use crate::fetch::{self, Begun, Step, Watcher};
-use crate::in_flight::InFlight;
+use crate::fetch::{self, StartedFetch, Step, Watcher};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
@@ -49,7 +58,7 @@ const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The reads of one job, the first of which has begun.
 pub(super) struct JobSource {
-    first: Option<Begun>,
+    first: Option<StartedFetch>,
     files: Vec<Wanted>,
     /// Their number, and the sum of the lengths that their listings name.
     count: usize,
@@ -57,7 +66,7 @@ pub(super) struct JobSource {
     resolved: Vec<Resolved>,
     subjects: Vec<Subject>,
     caller: Caller,
-    known: Mutex<Known>,
+    known: Mutex<ReadResults>,
     is_pin: bool,
     is_unconfirmed: AtomicBool,
     has_exact_listing: AtomicBool,
@@ -78,7 +87,7 @@ struct Reads<'a> {
 
 /// What the reads have found.
 #[derive(Default)]
-struct Known {
+struct ReadResults {
     unlisted: Vec<File>,
     listing: Listing,
     notes: Vec<JobNote>,
@@ -132,18 +141,18 @@ impl JobSource {
         })
     }
 
-    pub(super) fn feed(&self) -> Feed {
+    pub(super) fn feed(&self) -> SourceProgress {
         let begins_unconfirmed = self
             .first
             .as_ref()
             .is_some_and(|it| it.request.is_unconfirmed());
-        Feed {
+        SourceProgress {
             bytes: self.bytes,
             files: self.count,
             keeps_versions: self.is_pin,
             has_exact_listing: self.has_exact_listing.load(Ordering::Relaxed),
             is_unconfirmed: begins_unconfirmed || self.is_unconfirmed.load(Ordering::Relaxed),
-            ..Feed::default()
+            ..SourceProgress::default()
         }
     }
 
@@ -187,7 +196,7 @@ impl JobSource {
     }
 
     /// Ends the list of the files, and writes the notes. The files are worth having without those.
-    fn finish(&mut self, jobs: &Jobs, id: u32, feed: &mut Feed) -> Result<(), Error> {
+    fn finish(&mut self, jobs: &Jobs, id: u32, feed: &mut SourceProgress) -> Result<(), Error> {
         let (known, record, key) = (self.known.get_mut(), &jobs.record, key_of(id));
         let mut listing = std::mem::take(&mut known.listing);
         listing.add(record, &key, feed, &known.unlisted)?;
@@ -207,7 +216,7 @@ impl JobSource {
         id: u32,
         files: Vec<Wanted>,
         mut subjects: Vec<Subject>,
-        mut first: Option<Begun>,
+        mut first: Option<StartedFetch>,
     ) -> Result<(), Error> {
         let job = jobs
             .get(id)
@@ -250,10 +259,10 @@ impl JobSource {
         cx: &Reads<'_>,
         wanted: Wanted,
         pack: Option<Arc<Pack>>,
-        mut begun: Option<Begun>,
+        mut begun: Option<StartedFetch>,
     ) -> Result<(), Error> {
         let mut retries = Retries::new(self.is_pin, wanted.part().is_some());
-        let (jobs, id, reading) = (cx.jobs, cx.id, Mutex::new(Reading::default()));
+        let (jobs, id, reading) = (cx.jobs, cx.id, Mutex::new(ReadState::default()));
         if let Some(pack) = pack.as_ref().filter(|_| begun.is_none())
             && let Some(request) = Box::pin(cx.packs.request_for(pack, &wanted)).await
         {
@@ -297,9 +306,9 @@ impl JobSource {
         &self,
         cx: &Reads<'_>,
         wanted: &Wanted,
-        begun: Option<Begun>,
+        begun: Option<StartedFetch>,
         is_retry: bool,
-        reading: &Mutex<Reading>,
+        reading: &Mutex<ReadState>,
     ) -> Result<(), GetError> {
         let jobs = cx.jobs;
         let record = |step: Step<'_>| match step {
@@ -362,7 +371,7 @@ impl JobSource {
         (task, version): (TaskId, VersionId),
         length: u64,
         (url, base): (&str, Option<Address>),
-        reading: &Mutex<Reading>,
+        reading: &Mutex<ReadState>,
     ) -> Option<()> {
         let store = jobs.cx.node.hooks().store()?;
         let current = store.summary(task).filter(|it| it.meta.version == version);
@@ -412,7 +421,7 @@ async fn begin(
     request: Fetch,
     takes_cached: bool,
     watch: Watcher<'_>,
-) -> Result<Begun, GetError> {
+) -> Result<StartedFetch, GetError> {
     let request = request.in_background();
     let node = &jobs.cx.node;
     match Box::pin(fetch::begin(node, caller, request.clone(), watch)).await {
@@ -436,7 +445,7 @@ async fn waits_out(wanted: &Wanted, error: Option<&GetError>) -> bool {
     pause.is_some()
 }
 
-pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error> {
+pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &SourceProgress) -> Result<(), Error> {
     let mut next = draft(feed_key(&key_of(id)), Some(feed))?;
     // Skip one number, so that the number after each feed stays free for the failure after a restart.
     next.number = jobs.record.lock().next_number(unix_millis(), &next.key) + 1;
@@ -445,7 +454,7 @@ pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &Feed) -> Result<(), Error>
     written
 }
 
-fn conclude(jobs: &Jobs, id: u32, feed: &Feed) {
+fn conclude(jobs: &Jobs, id: u32, feed: &SourceProgress) {
     let name = jobs
         .get(id)
         .map(|job| job.name().for_node().clone())

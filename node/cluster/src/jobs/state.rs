@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::hubs;
-use super::progress::{Local, Survey};
-use super::stalls::Stalls;
+use super::creation::hubs;
+use super::status::progress::{LocalProgress, Survey};
+use super::status::stalls::Stalls;
 use crate::context::Context;
 use crate::entries::job::{self, AllJobs, Job};
 use crate::members::Members;
@@ -34,7 +34,7 @@ pub(crate) struct Jobs {
     pub(crate) record: Arc<RecordStore>,
     pub(super) notes: Arc<Notes>,
     all: watch::Sender<Arc<AllJobs>>,
-    pub(super) local: Mutex<BTreeMap<u32, Local>>,
+    pub(super) local: Mutex<BTreeMap<u32, LocalProgress>>,
     /// Signals that a new plan is needed although no job has changed.
     pub(super) needs_plan: Notify,
     /// The files of the pins that this host has just read. The next plan takes them over.

@@ -11,7 +11,7 @@ use crate::entries::job::{AllJobs, File, Job};
 
 /// How much of a file this host has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Held {
+pub(super) enum HeldAmount {
     All,
     Bytes(u64),
     /// Only another version.
@@ -124,22 +124,24 @@ impl Versions {
         store.locate(file.task, Some(self.of(file))).is_some()
     }
 
-    pub(super) fn held(&self, store: &Store, job: &Job, file: &File) -> Held {
+    pub(super) fn held(&self, store: &Store, job: &Job, file: &File) -> HeldAmount {
         // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
         if file.length == 0
             && (self.empty.contains(&file.task) || file.url.parse::<Address>().is_ok())
         {
-            return Held::All;
+            return HeldAmount::All;
         }
         // A hold keeps only tasks, so a pack will do only for a preheat.
         if !job.spec.is_pin && self.is_anywhere(store, file) {
-            return Held::All;
+            return HeldAmount::All;
         }
         match store.summary(self.place(store, file)) {
-            None => Held::Bytes(0),
-            Some(stored) if stored.meta.version != self.of(file) && can_change(file) => Held::Other,
-            Some(stored) if stored.is_whole() => Held::All,
-            Some(stored) => Held::Bytes(stored.bytes.min(file.length)),
+            None => HeldAmount::Bytes(0),
+            Some(stored) if stored.meta.version != self.of(file) && can_change(file) => {
+                HeldAmount::Other
+            }
+            Some(stored) if stored.is_whole() => HeldAmount::All,
+            Some(stored) => HeldAmount::Bytes(stored.bytes.min(file.length)),
         }
     }
 

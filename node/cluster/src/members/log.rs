@@ -24,7 +24,7 @@ const PAUSE_AFTER_SUM: Duration = Duration::from_secs(10);
 const MAX_NAMES: usize = 5;
 
 /// The live hosts as the log knows them.
-struct Logged {
+struct LoggedHosts {
     me: PeerId,
     hosts: BTreeMap<PeerId, Host>,
     /// The new members whose line waits for their card, and since when.
@@ -45,7 +45,7 @@ pub(super) fn start(cx: &Context, mut roster: watch::Receiver<Arc<Roster>>) {
     let names = roster.clone();
     let name_of = move |peer: &PeerId| names.borrow().get(peer).map(Host::name);
     cx.node.hooks().mesh().name_hosts(name_of);
-    let mut logged = Logged::new(cx.node.peer());
+    let mut logged = LoggedHosts::new(cx.node.peer());
     roster.mark_changed();
     cx.spawn(async move {
         while roster.changed().await.is_ok() {
@@ -63,7 +63,7 @@ pub(super) fn start(cx: &Context, mut roster: watch::Receiver<Arc<Roster>>) {
     });
 }
 
-impl Logged {
+impl LoggedHosts {
     fn new(me: PeerId) -> Self {
         Self {
             me,
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn a_new_member_waits_for_its_name() {
         let [me, late, old] = [0, 1, 2].map(|number| example(number, |_| {}));
-        let (mut logged, began) = (Logged::new(me.0.peer), Instant::now());
+        let (mut logged, began) = (LoggedHosts::new(me.0.peer), Instant::now());
         let mut came = |seconds, card| {
             let now = began + Duration::from_secs(seconds);
             let members = vec![me.clone(), (late.0.clone(), card), (old.0.clone(), None)];
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_crowd_of_hosts_is_summed_up() {
-        let mut logged = Logged::new(example(0, |_| {}).0.peer);
+        let mut logged = LoggedHosts::new(example(0, |_| {}).0.peer);
         let (began, mut roster) = (Instant::now(), Roster::default());
         let mut step = |seconds, count| {
             let now = began + Duration::from_secs(seconds);

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tracing::info;
 use url::Url;
 
-use super::{Supply, Wanted};
+use super::{RequestedRange, ServedRange};
 use crate::context::Context;
 
 /// The number of repositories whose connections and anonymous tokens are kept.
@@ -25,10 +25,10 @@ const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The connections and tokens that requests share.
 #[derive(Default)]
-pub(super) struct Anonymous(Mutex<Option<Confined>>);
+pub(super) struct Anonymous(Mutex<Option<AllowlistedClient>>);
 
 /// What holds for one value of `--api-upstream`.
-struct Confined {
+struct AllowlistedClient {
     allowlist: Arc<Allowlist>,
     /// By the URL of their repository.
     readers: BTreeMap<String, Arc<ImageReader>>,
@@ -39,8 +39,8 @@ impl Anonymous {
         &self,
         cx: &Context,
         caller: Caller,
-        wanted: &Wanted,
-    ) -> Result<Supply, Reason> {
+        wanted: &RequestedRange,
+    ) -> Result<ServedRange, Reason> {
         let allowlist = self.confined(cx, |it| Arc::clone(&it.allowlist));
         // The allowlist also applies to each connection, but cached content needs no connection.
         let origin = Origin::of_url(&wanted.url);
@@ -73,7 +73,7 @@ impl Anonymous {
             let next = bytes.next().await.map_err(|_| Reason::Unavailable)?;
             Ok(next.map(|next| (next, bytes)))
         });
-        Ok(Supply {
+        Ok(ServedRange {
             version: wanted.version_of(version),
             length,
             chunks: chunks.boxed(),
@@ -124,11 +124,11 @@ impl Anonymous {
         Ok((fetch, length))
     }
 
-    fn confined<T>(&self, cx: &Context, work: impl FnOnce(&mut Confined) -> T) -> T {
+    fn confined<T>(&self, cx: &Context, work: impl FnOnce(&mut AllowlistedClient) -> T) -> T {
         let allowlist = Allowlist::for_api(cx.config.borrow().upstreams.clone());
         let mut confined = self.0.lock();
         confined.take_if(|it| *it.allowlist != allowlist);
-        work(confined.get_or_insert_with(|| Confined {
+        work(confined.get_or_insert_with(|| AllowlistedClient {
             allowlist: Arc::new(allowlist),
             readers: BTreeMap::new(),
         }))

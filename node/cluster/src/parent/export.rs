@@ -16,7 +16,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::sleep;
 use url::Url;
 
-use super::{Supply, Wanted};
+use super::{RequestedRange, ServedRange};
 use crate::entries::job::File;
 use crate::jobs::Jobs;
 
@@ -24,7 +24,7 @@ use crate::jobs::Jobs;
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// The exported file that a child asks for, if any.
-pub(super) fn find(jobs: &Jobs, wanted: &Wanted) -> Option<File> {
+pub(super) fn find(jobs: &Jobs, wanted: &RequestedRange) -> Option<File> {
     // An exported URL has one version, and the child has found that to be outdated.
     if wanted.wants_newest && wanted.content.is_none() {
         return None;
@@ -43,7 +43,11 @@ pub(super) fn find(jobs: &Jobs, wanted: &Wanted) -> Option<File> {
     newest.cloned()
 }
 
-pub(super) async fn open(jobs: &Jobs, file: File, wanted: &Wanted) -> Result<Supply, Reason> {
+pub(super) async fn open(
+    jobs: &Jobs,
+    file: File,
+    wanted: &RequestedRange,
+) -> Result<ServedRange, Reason> {
     let (node, task) = (jobs.cx.node.clone(), file.task);
     let store = node.hooks().store().ok_or(Reason::Unavailable)?;
     let replica = Replica {
@@ -86,7 +90,7 @@ pub(super) async fn open(jobs: &Jobs, file: File, wanted: &Wanted) -> Result<Sup
         rest.start += bytes.len() as u64;
         Ok(Some((bytes, (reader, meta, rest))))
     });
-    Ok(Supply {
+    Ok(ServedRange {
         version,
         length,
         chunks: chunks.boxed(),

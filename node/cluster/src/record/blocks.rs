@@ -20,7 +20,7 @@ use url::Url;
 
 use super::RecordStore;
 use super::removals::Outcome;
-use super::sweep::{self, Covered};
+use super::sweep::{self, BlockedFiles};
 use crate::entries::block::{MAX_ALSO, PREFIX, blocks, in_effect};
 
 /// The pause before another attempt at files whose callers or pins have yet to let go.
@@ -97,7 +97,7 @@ pub(super) async fn enforce(record: Arc<RecordStore>) {
                     covered
                         .remove(&rule)
                         .into_iter()
-                        .flat_map(|it: Covered| it.tasks),
+                        .flat_map(|it: BlockedFiles| it.tasks),
                 );
                 covered.insert(rule, found);
             }
@@ -138,7 +138,7 @@ async fn keep_policy(record: &RecordStore) -> Infallible {
 }
 
 /// Tells the pins which files to let go of.
-fn tell_pins(record: &RecordStore, left: &BTreeMap<Arc<str>, Covered>) {
+fn tell_pins(record: &RecordStore, left: &BTreeMap<Arc<str>, BlockedFiles>) {
     let tasks: BTreeSet<_> = left.values().flat_map(|it| &it.tasks).copied().collect();
     let mut unremoved = record.unremoved.lock();
     if *unremoved != tasks {
@@ -162,7 +162,7 @@ async fn find(
     record: &RecordStore,
     servers: BTreeSet<String>,
     digests: &[Digest],
-) -> BTreeMap<Arc<str>, Covered> {
+) -> BTreeMap<Arc<str>, BlockedFiles> {
     let (node, store) = (record.cx.node.clone(), record.cx.node.hooks().store());
     let own = node.clone();
     let is_blocked = Arc::new(move |url: &Url| own.hooks().policy().check_url(url).is_err());
@@ -217,7 +217,7 @@ async fn restore_endpoint(node: &Handle, task: &mut TaskSummary, server: &str) -
     (node.hooks().task_of(name).await? == task.task).then(|| task.about.url = Some(url.into()))
 }
 
-async fn describe(node: &Handle, rule: &str, covered: &Covered) -> Outcome {
+async fn describe(node: &Handle, rule: &str, covered: &BlockedFiles) -> Outcome {
     let mut outcome = Outcome::default();
     // A rule names no hub, so it means the usual one and this node's.
     let hub = node.sources().own_listeners().hugging_face();
@@ -241,7 +241,7 @@ async fn describe(node: &Handle, rule: &str, covered: &Covered) -> Outcome {
 }
 
 /// Leaves the files in `covered` that are in use. Callers and pins let go of a blocked file by themselves.
-async fn remove(node: &Handle, covered: &mut Covered, outcome: &mut Outcome) {
+async fn remove(node: &Handle, covered: &mut BlockedFiles, outcome: &mut Outcome) {
     let removed = &mut outcome.removed;
     removed.in_use = 0;
     let mut gone = BTreeSet::new();

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
 use super::RecordStore;
-use super::lists::{GRACE, Wanted};
+use super::lists::{GRACE, ReferencedLists};
 use crate::entries::list::ListId;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(super) async fn run(record: Arc<RecordStore>) {
     let mut failed = BTreeMap::<String, (u32, Instant)>::new();
     let mut next_sweep = Instant::now() + GRACE;
     loop {
-        let (wanted, now) = (Wanted::of(&record.lock()).lists, Instant::now());
+        let (wanted, now) = (ReferencedLists::of(&record.lock()).lists, Instant::now());
         let missing = record.lists.keep(wanted);
         failed.retain(|key, _| missing.contains_key(key));
         // The pages of an unfinished fetch belong to no list yet.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::entries::job::{Feed, Files, Spec, feed_key};
+use crate::entries::job::{Files, SourceProgress, Spec, feed_key};
 use crate::entries::list::{self, FILES, List, ListId, Lists, MAX_PAGE_BYTES, NOTES, Page, Reader};
 use crate::error::Error;
 
@@ -43,17 +43,17 @@ struct State {
     made: BTreeMap<String, Instant>,
     /// The digest of each page, with the time until which it stays in any case.
     pages: BTreeMap<String, Instant>,
-    unsaved: BTreeMap<String, Unsaved>,
+    unsaved: BTreeMap<String, UnsavedPage>,
 }
 
 /// A page that is not on disk yet.
-enum Unsaved {
+enum UnsavedPage {
     Received(String),
     /// It only points to its files. The texts of a long list would take as much memory as the list itself.
     Made(Page),
 }
 
-impl Unsaved {
+impl UnsavedPage {
     fn text(&self) -> String {
         match self {
             Self::Received(text) => text.clone(),
@@ -64,7 +64,7 @@ impl Unsaved {
 
 /// The lists that a record names, as far as they fit their limits. All hosts with that record choose the same.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct ReferencedLists {
     pub(super) lists: BTreeMap<String, ListId>,
     /// The number of lists of active jobs and shares that do not fit.
     pub(super) left_out: usize,
@@ -80,12 +80,12 @@ fn limit_for(key: &str) -> usize {
     }
 }
 
-impl Wanted {
+impl ReferencedLists {
     pub(super) fn of(record: &Record) -> Self {
         let (suffix, mut named) = (feed_key(""), Vec::new());
         let feeds = record.stored().filter_map(|entry| {
             let job = record.newest(entry.body.key.strip_suffix(&suffix)?)?;
-            let feed: Feed = entry.value()?;
+            let feed: SourceProgress = entry.value()?;
             (feed.file_list.is_some() || feed.note_list.is_some()).then_some((job, feed))
         });
         for (job, feed) in feeds {
@@ -141,7 +141,7 @@ impl ListStore {
             state,
             disk: Mutex::default(),
         };
-        for (key, id) in Wanted::of(record).lists {
+        for (key, id) in ReferencedLists::of(record).lists {
             let mut reader = store.reader(&key, id);
             if store.read_pages(&mut reader).is_none() {
                 store.insert(key, reader.finish());
@@ -157,7 +157,7 @@ impl ListStore {
     /// Makes the list `key` of an `earlier` one and these items, of which there must be some.
     pub(super) fn make(
         &self,
-        wanted: &Wanted,
+        wanted: &ReferencedLists,
         key: String,
         earlier: Option<ListId>,
         (files, notes): (&Files, &[JobNote]),
@@ -172,7 +172,7 @@ impl ListStore {
         let mut reader = self.reader(&key, id.clone());
         let is_new = reader.wanted().is_some();
         for (digest, page) in made.into_iter().filter(|_| is_new) {
-            self.add_unsaved(digest, Unsaved::Made(page));
+            self.add_unsaved(digest, UnsavedPage::Made(page));
         }
         let list = if is_new && is_first {
             Arc::new(List {
@@ -245,10 +245,10 @@ impl ListStore {
     }
 
     pub(super) fn add_page(&self, text: String) {
-        self.add_unsaved(list::digest_of(&text), Unsaved::Received(text));
+        self.add_unsaved(list::digest_of(&text), UnsavedPage::Received(text));
     }
 
-    fn add_unsaved(&self, digest: String, page: Unsaved) {
+    fn add_unsaved(&self, digest: String, page: UnsavedPage) {
         let mut state = self.state.lock();
         state.pages.insert(digest.clone(), Instant::now() + GRACE);
         state.unsaved.insert(digest, page);
@@ -267,7 +267,12 @@ impl ListStore {
         }
         let digests: Vec<_> = self.state.lock().unsaved.keys().cloned().collect();
         for digest in digests {
-            let text = self.state.lock().unsaved.get(&digest).map(Unsaved::text);
+            let text = self
+                .state
+                .lock()
+                .unsaved
+                .get(&digest)
+                .map(UnsavedPage::text);
             private_file::replace(
                 &self.folder.join(&digest),
                 text.unwrap_or_default().as_bytes(),
@@ -317,10 +322,10 @@ mod tests {
                 delegate: Some(signer.public()),
                 ..draft(key.to_owned(), Some(&1)).unwrap()
             };
-            let feed = Feed {
+            let feed = SourceProgress {
                 file_list: Some(id.clone()),
                 error: error.map(str::to_owned),
-                ..Feed::default()
+                ..SourceProgress::default()
             };
             let feed = draft(feed_key(key), Some(&feed)).unwrap();
             record.apply(0, vec![own.sign(&signer), feed.sign(&signer)]);
@@ -334,7 +339,7 @@ mod tests {
             digest: digest.to_owned(),
             bytes,
         };
-        let wanted = Wanted::of(&record_of(&[
+        let wanted = ReferencedLists::of(&record_of(&[
             ("share/a/1", &id("a", MAX_SHARE_BYTES), None),
             ("share/a/2", &id("b", usize::MAX), None),
             ("job/1", &id("c", 1), Some("failed")),
@@ -360,7 +365,7 @@ mod tests {
         let (empty, key) = (record_of(&[]), child_key("job/1", FILES));
         let store = load(&empty, true);
         let list = store
-            .make(&Wanted::default(), key, None, (&files, &[]))
+            .make(&ReferencedLists::default(), key, None, (&files, &[]))
             .unwrap();
         store.save().unwrap();
         let named = record_of(&[("job/1", &list.id, None)]);

@@ -4,8 +4,10 @@
 //! - `lists` keeps the long lists that entries name, and `list_sync` fetches them. `witness` checks the clock.
 //! - `blocks` and `removals` make the node obey those entries. `sweep` and `target_removal` find their files.
 
+mod apply_failures;
 pub(crate) mod audit;
 pub(crate) mod blocks;
+mod guarded_clock;
 pub(crate) mod list_sync;
 mod lists;
 pub(crate) mod removals;
@@ -14,8 +16,6 @@ mod store;
 mod sweep;
 pub(crate) mod sync;
 pub(crate) mod target_removal;
-mod unapplied;
-mod witness;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -31,12 +31,12 @@ pub(crate) struct Outcome {
     pub(crate) sources: Vec<String>,
 }
 
-type Awaited = watch::Receiver<Option<Result<Removed, OpError>>>;
+type PendingRemoval = watch::Receiver<Option<Result<Removed, OpError>>>;
 
 /// The outcomes of the latest removals, by their keys.
 #[derive(Default)]
 pub(crate) struct Removals {
-    outcomes: Mutex<VecDeque<(String, Awaited)>>,
+    outcomes: Mutex<VecDeque<(String, PendingRemoval)>>,
     /// One removal runs at a time, because each lists the whole cache.
     turn: Arc<tokio::sync::Mutex<()>>,
 }

@@ -29,7 +29,7 @@ const MAX_LAG_MS: u64 = 3_600_000;
 
 /// The record as a daemon finds it, before its node starts.
 #[derive(Debug)]
-pub struct Saved {
+pub struct SavedRecord {
     pub(crate) data: PathBuf,
     pub(crate) name: String,
     pub(crate) record: Record,
@@ -50,7 +50,7 @@ pub(super) struct RecordFile {
     passed: u64,
 }
 
-impl Saved {
+impl SavedRecord {
     /// Reads the record in a node's folder. What cannot be read comes again from the members.
     pub fn load(data: &Path, keys: &ClusterKeys, admins: BTreeSet<PublicKey>, zone: &str) -> Self {
         let path_of = |key: &Token| {
@@ -200,7 +200,7 @@ mod tests {
             tempfile::tempdir().unwrap(),
             ClusterKeys::new(Token::generate()),
         );
-        let load = |keys| Saved::load(folder.path(), keys, BTreeSet::new(), "");
+        let load = |keys| SavedRecord::load(folder.path(), keys, BTreeSet::new(), "");
         let file = load(&keys).file.lock_owned().await;
         RecordFile::save(file, entries(), 9).await.unwrap();
         assert_eq!(load(&keys).passed, 9);

@@ -23,12 +23,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::apply_failures::ApplyFailures;
 use super::audit::Audit;
-use super::lists::{ListStore, Wanted};
+use super::guarded_clock::GuardedClock;
+use super::lists::{ListStore, ReferencedLists};
 use super::removals::{Outcome, Removals};
-use super::saved::{RecordFile, Saved};
-use super::unapplied::Unapplied;
-use super::witness::Witness;
+use super::saved::{RecordFile, SavedRecord};
 use crate::context::Context;
 use crate::entries::job::{self, AllJobs, Files};
 use crate::entries::list::{List, ListId};
@@ -43,7 +43,7 @@ pub(crate) struct RecordStore {
     pub(crate) identity: NodeSigner,
     pub(crate) audit: Audit,
     pub(crate) removals: Removals,
-    pub(crate) unapplied: Unapplied,
+    pub(crate) unapplied: ApplyFailures,
     /// Signals that the node's policy has other blocks, or that `unremoved` has changed.
     pub(crate) blocks_changed: Notify,
     /// The blocked files that are still in the cache, because something uses or holds them.
@@ -59,7 +59,7 @@ pub(crate) struct RecordStore {
     /// The name of its file, which differs between clusters.
     pub(crate) name: String,
     was_damaged: bool,
-    witness: Mutex<Witness>,
+    witness: Mutex<GuardedClock>,
     record: Mutex<Record>,
     changes: watch::Sender<()>,
 }
@@ -78,14 +78,14 @@ impl Signer for NodeSigner {
 }
 
 impl RecordStore {
-    pub(crate) fn new(members: Arc<Members>, identity: Identity, saved: Saved) -> Arc<Self> {
+    pub(crate) fn new(members: Arc<Members>, identity: Identity, saved: SavedRecord) -> Arc<Self> {
         Arc::new(Self {
             cx: Arc::clone(&members.cx),
             members,
             identity: NodeSigner(identity),
             audit: Audit::new(&saved.data),
             removals: Removals::default(),
-            unapplied: Unapplied::default(),
+            unapplied: ApplyFailures::default(),
             blocks_changed: Notify::new(),
             unremoved: Mutex::default(),
             swept: watch::Sender::default(),
@@ -95,7 +95,7 @@ impl RecordStore {
             file: saved.file,
             name: saved.name,
             was_damaged: !saved.is_intact,
-            witness: Mutex::new(Witness {
+            witness: Mutex::new(GuardedClock {
                 passed: saved.passed,
                 last: (Instant::now(), unix_millis()),
             }),
@@ -241,7 +241,7 @@ impl RecordStore {
         earlier: Option<ListId>,
         items: (&Files, &[JobNote]),
     ) -> Result<Arc<List>, Error> {
-        let wanted = Wanted::of(&self.lock());
+        let wanted = ReferencedLists::of(&self.lock());
         self.lists.make(&wanted, key, earlier, items)
     }
 

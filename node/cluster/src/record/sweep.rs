@@ -18,7 +18,7 @@ use crate::entries::share::{block_of_named, check_blocks};
 
 /// What one block covers on this host.
 #[derive(Debug, Default)]
-pub(super) struct Covered {
+pub(super) struct BlockedFiles {
     /// The files to remove.
     pub(super) tasks: BTreeSet<TaskId>,
     /// The number of files that stay, because something that is not blocked needs them.
@@ -32,7 +32,7 @@ pub(super) struct Covered {
 /// The images, models, folders and shares, sorted into blocked and allowed.
 #[derive(Default)]
 struct Sweep<'a> {
-    covered: BTreeMap<Arc<str>, Covered>,
+    covered: BTreeMap<Arc<str>, BlockedFiles>,
     blocked: BTreeMap<TaskId, Blocked>,
     /// The repositories that need each task.
     allowed: BTreeMap<TaskId, BTreeSet<&'a str>>,
@@ -44,7 +44,7 @@ pub(super) fn find(
     stored: &[TaskSummary],
     groups: &[Group],
     jobs: &AllJobs,
-) -> BTreeMap<Arc<str>, Covered> {
+) -> BTreeMap<Arc<str>, BlockedFiles> {
     let (mut sweep, mut of_shares) = (Sweep::default(), Sweep::default());
     for group in groups {
         sweep.add_group(policy, group);

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep_until;
 
 use super::RecordStore;
-use super::lists::Wanted;
+use super::lists::ReferencedLists;
 use super::store::remedy;
 
 const PULL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -153,7 +153,7 @@ pub(crate) fn warnings(record: &RecordStore) -> Vec<Warning> {
             remedy(budget),
         )
     });
-    let unlisted = (Wanted::of(&record).left_out > 0).then(|| {
+    let unlisted = (ReferencedLists::of(&record).left_out > 0).then(|| {
         warning(
             "the jobs and shares in the cluster's record have too many files, so the newest are not copied".to_owned(),
             "end some of those that `dfnode jobs` lists",

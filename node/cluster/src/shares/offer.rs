@@ -104,12 +104,12 @@ impl Shares {
 /// The files that wait for their shares, by user.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
-    users: Mutex<BTreeMap<u32, Waiting>>,
+    users: Mutex<BTreeMap<u32, PendingOffers>>,
     pub(super) changed: Notify,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingOffers {
     last: Instant,
     files: BTreeMap<TaskId, Offer>,
     /// Each running offer has a reference.
@@ -127,7 +127,7 @@ struct Offer {
     refusal: Arc<OnceLock<String>>,
 }
 
-impl Waiting {
+impl PendingOffers {
     /// The refusal that the waiting files of a batch have in common.
     fn refusal_of(&self, batch: u64) -> Arc<OnceLock<String>> {
         let sibling = self.files.values().find(|it| it.batch == batch);
@@ -154,9 +154,9 @@ impl Waiting {
 }
 
 impl Offers {
-    fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut Waiting) -> T) -> T {
+    fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut PendingOffers) -> T) -> T {
         let mut users = self.users.lock();
-        let waiting = users.entry(uid).or_insert_with(|| Waiting {
+        let waiting = users.entry(uid).or_insert_with(|| PendingOffers {
             last: Instant::now(),
             files: BTreeMap::new(),
             reads: Arc::new(Semaphore::new(MAX_READS)),

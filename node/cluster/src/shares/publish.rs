@@ -17,16 +17,17 @@ use super::Shares;
 use super::images::{IMAGE_REPLICAS, check_publisher};
 use super::manage::{check_owner, is_owner, is_owner_key};
 use super::slots::{displaced, slot};
-use super::versions::{self, Spare};
+use super::versions::{self, DroppableVersion};
 use crate::actor::Actor;
 use crate::entries::draft;
-use crate::entries::job::{Feed, File, Files, IDS, feed_key, new_id};
+use crate::entries::job::{File, Files, IDS, SourceProgress, feed_key, new_id};
 use crate::entries::share::{
     KEPT_VERSIONS, MAX_REPLICAS, MAX_TTL, Owner, Share, UNWITNESSED, among, check_blocks, claim,
     in_effect, rival,
 };
 use crate::error::Error;
-use crate::jobs::{self, Jobs, listing};
+use crate::jobs::source::listing;
+use crate::jobs::{self, Jobs};
 use crate::record::audit::name_of;
 
 /// The limits on the shares of one host, and of one of its users. Each version counts.
@@ -132,7 +133,7 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
     let (jobs, record) = (&shares.jobs, &shares.jobs.record);
     let address = request.check().map_err(Error::Invalid)?;
     let files = files_of(jobs, &request.parts)?;
-    let _held = Box::pin(jobs::keeping::Preliminary::take(
+    let _held = Box::pin(jobs::keeping::TemporaryHold::take(
         jobs,
         actor.caller().uid,
         &files,
@@ -188,7 +189,7 @@ async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Publ
 
 /// The ids of the versions that give way to a new one.
 #[derive(Default)]
-struct GivenUp {
+struct DroppedVersions {
     all: Vec<u32>,
     /// Those of them that the name would have kept on a host with more room.
     for_room: Vec<u32>,
@@ -200,7 +201,7 @@ async fn make_way(
     new: &Share,
     files: &Files,
     ttl: Duration,
-) -> Result<GivenUp, Error> {
+) -> Result<DroppedVersions, Error> {
     let jobs = &shares.jobs;
     let earlier = new
         .name
@@ -210,7 +211,7 @@ async fn make_way(
     let mut spare = versions::spare(shares, &earlier).await;
     spare.retain(|it| !new.repeats(&it.share));
     let mut spare = spare.into_iter();
-    let mut given_up = GivenUp::default();
+    let mut given_up = DroppedVersions::default();
     // Another host's version with the same digest would take the place of an earlier digest. With an admin key, no
     // member accepts this host's signature for its end.
     if new.is_image() && jobs.record.lock().admins().is_empty() {
@@ -247,7 +248,7 @@ async fn make_way(
         };
         // Pods may run an image's earlier versions by their digests.
         let next = spare.next().filter(|_| !new.is_image());
-        let Spare { share, .. } = next.ok_or(refusal)?;
+        let DroppableVersion { share, .. } = next.ok_or(refusal)?;
         given_up.all.push(share.id);
         given_up.for_room.push(share.id);
     }
@@ -421,9 +422,9 @@ fn drafts(shares: &Shares, share: &Share, files: &Files) -> Result<Vec<Draft>, E
         delegate: Some(host),
         ..slot(&record.lock(), &run, share, now)
     };
-    let mut feed = Feed {
+    let mut feed = SourceProgress {
         files: files.len(),
-        ..Feed::default()
+        ..SourceProgress::default()
     };
     let mut drafts = listing::of_files(record, &own.key, &mut feed, files)?;
     feed.first = files.first().filter(|_| feed.file_list.is_some()).cloned();

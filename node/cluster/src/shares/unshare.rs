@@ -36,7 +36,7 @@ pub struct Unshare {
     pub owner_key: Option<SecretKey>,
 }
 
-type Found = (Arc<Entry>, Share);
+type FoundShare = (Arc<Entry>, Share);
 
 pub(crate) async fn unshare(
     jobs: Arc<Jobs>,
@@ -98,7 +98,7 @@ pub(crate) async fn unshare(
 }
 
 /// Refuses to end the last versions that have a name's owner key, if an earlier key would take its place.
-fn check_key_stays(jobs: &Jobs, found: &[Found]) -> Result<(), Error> {
+fn check_key_stays(jobs: &Jobs, found: &[FoundShare]) -> Result<(), Error> {
     let (record, first) = (jobs.record.lock(), &found[0].1);
     let mut all = remembered(&record, unix_millis());
     all.retain(|(_, it)| it.name.is_some() && it.name == first.name && it.owner.is(&first.owner));
@@ -118,7 +118,7 @@ fn choose(
     actor: &Actor,
     target: &Target,
     name: Option<&Name>,
-) -> Result<Vec<Found>, Error> {
+) -> Result<Vec<FoundShare>, Error> {
     let (record, now) = (jobs.record.lock(), unix_millis());
     // Versions beyond the kept ones would come into effect again.
     let all = remembered(&record, now).into_iter();
@@ -154,7 +154,7 @@ fn choose(
 }
 
 /// Keeps only the preferred shares, if there are any.
-fn prefer(found: &mut Vec<Found>, is_preferred: impl Fn(&Share) -> bool) {
+fn prefer(found: &mut Vec<FoundShare>, is_preferred: impl Fn(&Share) -> bool) {
     if found.iter().any(|(_, share)| is_preferred(share)) {
         found.retain(|(_, share)| is_preferred(share));
     }

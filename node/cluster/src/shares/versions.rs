@@ -39,13 +39,13 @@ type Version = (Arc<Job>, Share);
 pub(super) struct Versions {
     saved: Acknowledged,
     /// Those in effect, by id.
-    known: Mutex<BTreeMap<u32, Known>>,
+    known: Mutex<BTreeMap<u32, VersionState>>,
     /// Those that have just given way, and when.
     retired: Mutex<Vec<(Version, Instant)>>,
 }
 
 #[derive(Debug, Default, Clone)]
-struct Known {
+struct VersionState {
     /// `None` for a version of another host or an earlier run, until it is found ready or saved.
     is_acknowledged: Option<bool>,
     /// A sentence for each version that has made room for this one.
@@ -55,7 +55,7 @@ struct Known {
 }
 
 /// A version that may give way.
-pub(super) struct Spare {
+pub(super) struct DroppableVersion {
     job: Arc<Job>,
     pub(super) share: Share,
     view: JobView,
@@ -70,7 +70,7 @@ impl Versions {
         }
     }
 
-    fn of(&self, id: u32) -> Known {
+    fn of(&self, id: u32) -> VersionState {
         self.known.lock().get(&id).cloned().unwrap_or_default()
     }
 
@@ -150,7 +150,7 @@ pub(super) async fn views(shares: &Shares, found: &[Version]) -> Vec<JobView> {
 }
 
 /// Those of a name's `versions` that this host may end for a later one, the oldest first.
-pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<Spare> {
+pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<DroppableVersion> {
     let views = views(shares, versions).await;
     let mut found = Vec::new();
     let mut has_successor = false;
@@ -168,7 +168,7 @@ pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<Spare> {
             && job.asking_host != here
             && roster.live().all(|it| it.member.peer != job.asking_host);
         if may_end && (changes_hosts || job.asking_host == here) {
-            found.push(Spare { job, share, view });
+            found.push(DroppableVersion { job, share, view });
         }
     }
     found.reverse();
@@ -187,7 +187,7 @@ pub(super) fn tell(old: &Share, host: &str) -> String {
 }
 
 /// Signs the end of a version. The caller has the turn to publish.
-async fn end(shares: &Shares, old: &Spare) -> Result<(), Error> {
+async fn end(shares: &Shares, old: &DroppableVersion) -> Result<(), Error> {
     let record = &shares.jobs.record;
     let end = record.sign(
         &record.identity,

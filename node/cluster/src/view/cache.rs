@@ -27,7 +27,7 @@ const MAX_ASKING: usize = 4;
 
 /// What the cluster has said.
 #[derive(Debug, Clone)]
-pub(crate) struct Gathered {
+pub(crate) struct ClusterReply {
     pub(crate) asked: Asked,
     pub(crate) summary: Summary,
 }
@@ -35,10 +35,10 @@ pub(crate) struct Gathered {
 /// A question, the only hosts that it goes to, and whether its asker has a role.
 pub(super) type Key = (Question, Option<Vec<PeerId>>, bool);
 
-type Reply = Arc<OnceCell<Gathered>>;
+type Reply = Arc<OnceCell<ClusterReply>>;
 
 /// The questions of the last seconds.
-pub(super) struct Recent {
+pub(super) struct RecentQueries {
     replies: Mutex<VecDeque<(Key, Instant, Reply)>>,
     pub(super) anonymous: Arc<Semaphore>,
     /// For the questions without a token that go to this host alone.
@@ -46,7 +46,7 @@ pub(super) struct Recent {
     pub(super) others: Semaphore,
 }
 
-impl Default for Recent {
+impl Default for RecentQueries {
     fn default() -> Self {
         Self {
             replies: Mutex::default(),
@@ -57,7 +57,7 @@ impl Default for Recent {
     }
 }
 
-impl Recent {
+impl RecentQueries {
     pub(super) fn reply(&self, key: &Key, max_age: Duration) -> Reply {
         let mut replies = self.replies.lock();
         replies.retain(|(_, asked, _)| asked.elapsed() < max_age);
@@ -72,13 +72,13 @@ impl Recent {
 }
 
 /// A list, and the node's count of removals when it was made.
-type Made<T> = (Arc<T>, u64);
+type CachedList<T> = (Arc<T>, u64);
 
 /// A list that is made when somebody asks.
 #[derive(Default)]
-pub(super) struct Kept<T>(Arc<tokio::sync::Mutex<Option<Made<T>>>>);
+pub(super) struct LazyList<T>(Arc<tokio::sync::Mutex<Option<CachedList<T>>>>);
 
-impl<T: Default + Send + Sync + 'static> Kept<T> {
+impl<T: Default + Send + Sync + 'static> LazyList<T> {
     /// `make` returns the list and its length. It runs on if the asker gives up, so that the next one finds the list.
     pub(super) async fn get(
         &self,

@@ -15,13 +15,13 @@ use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep_until, timeout};
 
-use super::runs::Sight;
-use super::{View, here, members};
+use super::downloads::Visibility;
+use super::{View, local, members};
 use crate::members::roster::Host;
 
 /// The limit on the ids and aliases that a question carries in place of private names.
 pub(super) const MAX_KNOWN: usize = 1000;
-/// How far the time of a [`Pass`] may be from a host's clock.
+/// How far the time of a [`RoleProof`] may be from a host's clock.
 const PASS_MS: u64 = 120_000;
 
 /// Asks a member for the summary of its scope.
@@ -33,18 +33,18 @@ pub(crate) struct Summarize {
     pub(super) only: Option<Vec<PeerId>>,
     /// The ids and aliases of private things that the asker knows by name.
     pub(super) known: Vec<Text>,
-    pub(super) pass: Option<Pass>,
+    pub(super) pass: Option<RoleProof>,
 }
 
 /// Shows that a key with a role has just asked. Without it no private name leaves a host.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Pass {
+pub(super) struct RoleProof {
     key: PublicKey,
     unix_ms: u64,
     signature: String,
 }
 
-impl Pass {
+impl RoleProof {
     pub(super) fn new(key: &SecretKey, unix_ms: u64) -> Self {
         Self {
             key: key.public(),
@@ -71,7 +71,7 @@ pub(crate) async fn summarize(
     request: Summarize,
 ) -> Result<Summary, OpError> {
     let now = unix_millis();
-    let has_role = |pass: &Pass| {
+    let has_role = |pass: &RoleProof| {
         let role = view.record.lock().role_of(now, &pass.key);
         role.is_some_and(|it| it.includes(Role::Viewer))
     };
@@ -79,7 +79,7 @@ pub(crate) async fn summarize(
         .pass
         .as_ref()
         .is_some_and(|it| has_role(it) && it.is_genuine(now));
-    let sight = Sight {
+    let sight = Visibility {
         who: if is_passed {
             Principal::Program
         } else {
@@ -90,10 +90,10 @@ pub(crate) async fn summarize(
     let question = &request.question;
     let own = timeout(
         request.scope.time(),
-        Box::pin(here::summary(&view, question, sight)),
+        Box::pin(local::summary(&view, question, sight)),
     );
     let (own, replies) = tokio::join!(own, Box::pin(ask_members(&view, &request)));
-    let mut summary = own.unwrap_or_else(|_| here::late(&view, question));
+    let mut summary = own.unwrap_or_else(|_| local::late(&view, question));
     for reply in replies {
         summary.merge(reply, question);
     }
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_pass_is_good_only_for_its_time() {
-        let mut pass = Pass::new(&SecretKey::from_bytes([1; 32]), PASS_MS);
+        let mut pass = RoleProof::new(&SecretKey::from_bytes([1; 32]), PASS_MS);
         assert!(pass.is_genuine(0) && !pass.is_genuine(2 * PASS_MS + 1));
         pass.unix_ms += 1;
         assert!(!pass.is_genuine(PASS_MS));

@@ -6,23 +6,23 @@
 //! - `problems` makes the list of problems, for which `clock` checks the time and `processor` the load.
 //! - `names` says which image, model, share or folder a URL belongs to. `members` describes the roster's hosts.
 
-mod asking;
 mod cache;
 mod clock;
+mod downloads;
 mod gather;
-mod here;
 mod history;
 mod inventory;
+mod local;
 pub(crate) mod members;
 mod names;
 mod packed;
 pub(crate) mod problems;
 mod processor;
-mod runs;
+mod queries;
 mod shared_images;
 mod sites;
 mod state;
 
-pub(crate) use self::asking::Asker;
 pub(crate) use self::gather::{Summarize, summarize};
+pub(crate) use self::queries::Asker;
 pub(crate) use self::state::View;

@@ -21,10 +21,10 @@ use dfnode_view::tree::TIME_LIMIT;
 use dfnode_view::{Names, Summary, Text, size};
 use tokio::time::timeout;
 
-use super::runs::{Runs, Scope, Sight};
+use super::downloads::{HostDownloads, Scope, Visibility};
 use super::{View, members, sites};
 use crate::context::Config;
-use crate::jobs::findings::NOT_HERE;
+use crate::jobs::status::findings::NOT_HERE;
 use crate::problems::{KUBELET_PERCENT, of_warning, platform};
 
 const PROBLEMS: Metric = Metric::new(
@@ -227,9 +227,9 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
 pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
     let own = async {
         let mut of_downloads = Vec::new();
-        if Runs::may_have_findings(view) {
+        if HostDownloads::may_have_findings(view) {
             let known = Vec::new();
-            of_downloads = Runs::of(view, Sight { who, known }, Scope::Top)
+            of_downloads = HostDownloads::of(view, Visibility { who, known }, Scope::Top)
                 .await
                 .findings();
         }

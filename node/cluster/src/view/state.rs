@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::cache::{Kept, Recent};
+use super::cache::{LazyList, RecentQueries};
 use super::clock::ClockCheck;
 use super::history::History;
 use super::inventory::Inventory;
@@ -26,16 +26,16 @@ pub(crate) struct View {
     pub(super) jobs: Arc<Jobs>,
     pub(crate) data: PathBuf,
     pub(crate) history: History,
-    pub(super) recent: Recent,
+    pub(super) recent: RecentQueries,
     pub(super) clock: ClockCheck,
     pub(super) processor: ProcessorCheck,
     /// The size and the free space of the cache's disk.
-    pub(super) disk: Kept<Option<(u64, u64)>>,
+    pub(super) disk: LazyList<Option<(u64, u64)>>,
     /// The members that did not answer the last question for an overview, and when that was.
     pub(super) silent: Mutex<Option<(Instant, Names)>>,
-    index: Kept<Index>,
-    pub(super) files: Kept<Inventory>,
-    pub(super) file_count: Kept<u64>,
+    index: LazyList<Index>,
+    pub(super) files: LazyList<Inventory>,
+    pub(super) file_count: LazyList<u64>,
     /// Bounds the threads that make pages of content.
     pub(super) pages: Arc<Semaphore>,
 }
@@ -50,14 +50,14 @@ impl View {
             jobs: Arc::clone(jobs),
             history: History::load(jobs.cx.node.clone(), &data),
             data,
-            recent: Recent::default(),
+            recent: RecentQueries::default(),
             clock: ClockCheck::default(),
             processor: ProcessorCheck::default(),
-            disk: Kept::default(),
+            disk: LazyList::default(),
             silent: Mutex::default(),
-            index: Kept::default(),
-            files: Kept::default(),
-            file_count: Kept::default(),
+            index: LazyList::default(),
+            files: LazyList::default(),
+            file_count: LazyList::default(),
             pages: Arc::new(Semaphore::new(2)),
         });
         let own = Arc::clone(&view);

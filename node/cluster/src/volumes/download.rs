@@ -16,12 +16,12 @@ use tokio::time::sleep;
 
 use super::layout::Cached;
 use super::room::ROOM_ADVICE;
+use crate::concurrency::InFlight;
 use crate::error::{Error, printable};
 use crate::fetch::{self, Step};
-use crate::in_flight::InFlight;
 
 /// A file's request, and its length if a listing has named that.
-pub(super) type Wanted = (Fetch, Option<u64>);
+pub(super) type VolumeFile = (Fetch, Option<u64>);
 
 /// How far the downloads of one volume are.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl fmt::Display for Progress {
 /// Downloads files, and returns them in the same order. The first failure ends all, unless too many files were in flight.
 pub(super) async fn all(
     node: &Handle,
-    wanted: &[Wanted],
+    wanted: &[VolumeFile],
     progress: &Progress,
 ) -> Result<Vec<Cached>, Error> {
     *progress.0.lock() = Counts {
@@ -92,7 +92,7 @@ pub(super) async fn all(
 
 async fn one(
     node: &Handle,
-    (request, length): &Wanted,
+    (request, length): &VolumeFile,
     progress: &Progress,
     index: usize,
 ) -> Result<Cached, GetError> {

@@ -25,7 +25,8 @@ use super::layout::{Item, Layout};
 use super::request::PrepareVolume;
 use super::room::Lengths;
 use crate::error::{Error, printable};
-use crate::jobs::{Jobs, patterns, region, shares};
+use crate::jobs::creation::region;
+use crate::jobs::{Jobs, patterns, shares};
 
 /// The limit on the files that a source lists for a volume.
 const MAX_FILES: usize = 50_000;

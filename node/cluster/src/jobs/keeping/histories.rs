@@ -12,12 +12,14 @@ use dfnode_gossip::{Member, PeerId};
 use dfnode_node::store::Space;
 use tokio::time::Instant;
 
-use super::plan::{Duty, Past, Plan, Situation};
+use super::plan::{Action, Plan, PlanInput, PreviousState};
 use super::room::Cache;
-use super::rule::{Kept, Reason, Standing, Testimony, agreed_time, is_taken_over, majority};
+use super::rule::{
+    EntryStatus, LocalHold, MemberReports, Reason, agreed_time, is_taken_over, majority,
+};
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, place};
-use crate::jobs::progress::{Here, Problem};
+use crate::jobs::status::progress::{HostJobState, Problem};
 use crate::members::roster::{Roster, example};
 
 const HOSTS: usize = 5;
@@ -36,7 +38,7 @@ enum Fact {
 #[derive(Clone, Default)]
 struct Disk {
     record: BTreeSet<(u32, Fact)>,
-    holds: BTreeMap<u32, Kept>,
+    holds: BTreeMap<u32, LocalHold>,
     /// The jobs whose file is here.
     files: BTreeSet<u32>,
 }
@@ -46,8 +48,8 @@ struct Disk {
 struct Memory {
     roster: Roster,
     inherited: BTreeSet<u32>,
-    past: BTreeMap<u32, Past>,
-    duties: BTreeMap<u32, Duty>,
+    past: BTreeMap<u32, PreviousState>,
+    duties: BTreeMap<u32, Action>,
     /// A job whose signer's revocation has arrived before its new signature.
     unsigned: Option<u32>,
 }
@@ -175,7 +177,7 @@ impl World {
         self.hosts[at]
             .disk
             .holds
-            .insert(id, Kept::of(&job, self.now));
+            .insert(id, LocalHold::of(&job, self.now));
         self.hosts[at].disk.files.insert(id);
         self.jobs.insert(id, Arc::new(job));
     }
@@ -191,7 +193,9 @@ impl World {
         self.restart(at);
         // Nothing protects a copy that is destroyed at the moment of its hand-over.
         for host in &mut self.hosts {
-            host.memory.past.retain(|_, it| *it != Past::HandedOver);
+            host.memory
+                .past
+                .retain(|_, it| *it != PreviousState::HandedOver);
         }
     }
 
@@ -222,7 +226,7 @@ impl World {
         }
     }
 
-    fn listen(&mut self, at: usize) -> Testimony {
+    fn listen(&mut self, at: usize) -> MemberReports {
         let others = self.neighbours(at);
         let cards = [&at]
             .into_iter()
@@ -240,13 +244,13 @@ impl World {
         host.memory.roster = roster;
         host.memory.unsigned.take_if(|_| is_caught_up);
         let unix_ms = agreed_time(others.iter().map(|it| self.clock(*it)).collect(), known);
-        Testimony {
+        MemberReports {
             unix_ms,
             is_caught_up,
         }
     }
 
-    fn plan(&self, at: usize, members: Testimony) -> (AllJobs, Plan) {
+    fn plan(&self, at: usize, members: MemberReports) -> (AllJobs, Plan) {
         let host = &self.hosts[at];
         let (disk, memory, unix_ms) = (&host.disk, &host.memory, self.clock(at));
         let knows = |id, fact| disk.record.contains(&(id, fact));
@@ -256,7 +260,7 @@ impl World {
                 && !is_over(job, &disk.record, unix_ms)
                 && memory.unsigned != Some(*id)
         });
-        let situation = Situation {
+        let situation = PlanInput {
             me: host.card.0.peer,
             roster: &memory.roster,
             now: self.now,
@@ -270,11 +274,13 @@ impl World {
                 references: &[],
                 holds: &disk.holds,
             },
-            past: &|id| memory.past.get(&id).copied().unwrap_or(Past::New),
+            past: &|id| memory.past.get(&id).copied().unwrap_or(PreviousState::New),
             standing: &|id| match id {
-                _ if knows(id, Fact::Ended) => Standing::Ended,
-                _ if knows(id, Fact::Discarded) || memory.unsigned == Some(id) => Standing::Revoked,
-                _ => Standing::Open,
+                _ if knows(id, Fact::Ended) => EntryStatus::Ended,
+                _ if knows(id, Fact::Discarded) || memory.unsigned == Some(id) => {
+                    EntryStatus::Revoked
+                }
+                _ => EntryStatus::Open,
             },
             block_of: &|id| knows(id, Fact::Blocked).then(String::new),
             is_cached: &|task| {
@@ -291,15 +297,15 @@ impl World {
         let members = if listens {
             self.listen(at)
         } else {
-            Testimony::default()
+            MemberReports::default()
         };
         let ((all, plan), others) = (self.plan(at, members), self.neighbours(at));
-        let mut past: BTreeMap<_, _> = all.keys().map(|id| (*id, Past::NoDuty)).collect();
+        let mut past: BTreeMap<_, _> = all.keys().map(|id| (*id, PreviousState::NoDuty)).collect();
         for (id, past) in &mut past {
             if plan.ends.get(id) == Some(&Reason::Expired)
-                || self.hosts[at].memory.past.get(id) == Some(&Past::Expired)
+                || self.hosts[at].memory.past.get(id) == Some(&PreviousState::Expired)
             {
-                *past = Past::Expired;
+                *past = PreviousState::Expired;
             }
         }
         let (mut declined, mut duties) = (BTreeSet::new(), BTreeMap::new());
@@ -308,13 +314,13 @@ impl World {
                 declined.extend(matches!(decision, Err(Problem::NoRoom(_))).then_some(job.id));
                 continue;
             };
-            let is_done = duty == Duty::HandOver && self.is_taken_over(at, &job);
+            let is_done = duty == Action::HandOver && self.is_taken_over(at, &job);
             past.insert(
                 job.id,
                 if is_done {
-                    Past::HandedOver
+                    PreviousState::HandedOver
                 } else {
-                    Past::Duty
+                    PreviousState::Duty
                 },
             );
             duties.insert(job.id, duty);
@@ -324,14 +330,14 @@ impl World {
             let Host { disk, is_full, .. } = &mut self.hosts[at];
             if *is_full {
                 declined.extend(
-                    (duty == Duty::Copy && !disk.files.contains(&job.id)).then_some(job.id),
+                    (duty == Action::Copy && !disk.files.contains(&job.id)).then_some(job.id),
                 );
             } else {
                 disk.holds
                     .entry(job.id)
-                    .or_insert_with(|| Kept::of(&job, self.now));
+                    .or_insert_with(|| LocalHold::of(&job, self.now));
                 disk.files
-                    .extend((duty == Duty::Copy && is_offered).then_some(job.id));
+                    .extend((duty == Action::Copy && is_offered).then_some(job.id));
             }
         }
         for (id, reason) in plan.ends {
@@ -366,10 +372,10 @@ impl World {
         });
         let reply = |other: &Host| {
             let duty = other.memory.duties.get(&job.id);
-            Here {
+            HostJobState {
                 is_ready: duty.is_some() && other.disk.files.contains(&job.id),
-                is_leaving: duty == Some(&Duty::HandOver),
-                ..Here::default()
+                is_leaving: duty == Some(&Action::HandOver),
+                ..HostJobState::default()
             }
         };
         self.now - host.began >= GRACE

@@ -14,10 +14,10 @@ use tracing::{debug, warn};
 
 use super::receipt::{Receipt, hold_id, stored};
 use super::room::Cache;
-use super::rule::{Kept, Reason, Standing};
+use super::rule::{EntryStatus, LocalHold, Reason};
 use crate::entries::job::{self, AllJobs, Job};
 use crate::jobs::Jobs;
-use crate::jobs::progress::Problem;
+use crate::jobs::status::progress::Problem;
 
 const PINNED_BYTES: Metric = Metric::new(
     "pinned_bytes",
@@ -26,7 +26,7 @@ const PINNED_BYTES: Metric = Metric::new(
 
 pub(super) struct Holds {
     jobs: Arc<Jobs>,
-    pub(super) kept: BTreeMap<u32, Kept>,
+    pub(super) kept: BTreeMap<u32, LocalHold>,
     receipts: BTreeMap<u32, Receipt>,
     /// The size of the cache and the numbers of references and jobs at the last report, unless a hold has changed since.
     reported: Option<(u64, usize, usize)>,
@@ -46,7 +46,7 @@ impl Holds {
     }
 
     /// What the record says about the holds whose jobs are not in effect.
-    pub(super) fn standings(&self, all: &AllJobs) -> BTreeMap<u32, Standing> {
+    pub(super) fn standings(&self, all: &AllJobs) -> BTreeMap<u32, EntryStatus> {
         let record = self.jobs.record.lock();
         let missing = self.receipts.iter().filter(|(id, _)| !all.contains_key(id));
         missing
@@ -57,7 +57,7 @@ impl Holds {
     /// Brings a listed job's entries to the disk, and then its hold.
     pub(super) async fn take(&mut self, job: &Job) -> Result<(), Problem> {
         let (id, now, hooks) = (job.id, Instant::now(), self.jobs.cx.node.hooks());
-        let (mut receipt, mut kept) = (Receipt::of(&self.jobs, job), Kept::of(job, now));
+        let (mut receipt, mut kept) = (Receipt::of(&self.jobs, job), LocalHold::of(job, now));
         let versions = self
             .jobs
             .local
@@ -208,7 +208,7 @@ impl Holds {
             } else {
                 "pin"
             };
-            if standing == Standing::Open && self.receipts[&id].needs_operator(&self.jobs) {
+            if standing == EntryStatus::Open && self.receipts[&id].needs_operator(&self.jobs) {
                 let remedy = if self.receipts[&id].is_dormant(&self.jobs.record.lock()) {
                     "run `dfnode access adopt` with an admin's key".to_owned()
                 } else {

@@ -26,21 +26,21 @@
 //! one says that it is ready. Pins may use the free disk, and shares have a budget. Only a share's publisher may end
 //! its oldest version to make room. A new pin ends the old one of the same names, filters and hosts once it is ready.
 
+mod evidence;
 #[cfg(test)]
 mod histories;
-mod holdings;
 mod holds;
 mod plan;
 mod receipt;
+mod reconcile;
 mod requests;
 mod room;
 mod rule;
-mod witnesses;
 
-pub(crate) use self::holdings::start;
+pub(crate) use self::evidence::{ReadClock, read_clock};
 pub(super) use self::receipt::{has_expired, restore_entries};
+pub(crate) use self::reconcile::start;
 pub(crate) use self::requests::{
-    Preliminary, check_clock, check_room, own_problem, wait_for_release,
+    TemporaryHold, check_clock, check_room, own_problem, wait_for_release,
 };
 pub(super) use self::requests::{is_orphan, source_error};
-pub(crate) use self::witnesses::{ReadClock, read_clock};

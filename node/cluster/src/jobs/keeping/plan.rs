@@ -8,20 +8,20 @@ use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
 use super::room::{Budget, Cache, Room};
-use super::rule::{Evidence, Kept, Reason, Standing, Testimony};
+use super::rule::{EntryStatus, Evidence, LocalHold, MemberReports, Reason};
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, is_abandoned, place};
-use crate::jobs::progress::Problem;
-use crate::jobs::view::refusal;
+use crate::jobs::status::progress::Problem;
+use crate::jobs::status::view::refusal;
 use crate::members::roster::Roster;
 
 /// What a host knows when it decides.
-pub(super) struct Situation<'a> {
+pub(super) struct PlanInput<'a> {
     pub(super) me: PeerId,
     pub(super) roster: &'a Roster,
     pub(super) now: Instant,
     pub(super) unix_ms: u64,
-    pub(super) members: Testimony,
+    pub(super) members: MemberReports,
     /// When the daemon started.
     pub(super) began: Instant,
     /// The jobs that were read from the disk at the start. A starting node knows only some members, so it might wrongly
@@ -30,8 +30,8 @@ pub(super) struct Situation<'a> {
     /// Whether it may have promised any of its files, as after an upgrade from a release without holds.
     pub(super) has_unclaimed: bool,
     pub(super) cache: Cache<'a>,
-    pub(super) past: &'a dyn Fn(u32) -> Past,
-    pub(super) standing: &'a dyn Fn(u32) -> Standing,
+    pub(super) past: &'a dyn Fn(u32) -> PreviousState,
+    pub(super) standing: &'a dyn Fn(u32) -> EntryStatus,
     /// The block of a job or hold, in words.
     pub(super) block_of: &'a dyn Fn(u32) -> Option<String>,
     pub(super) is_cached: &'a dyn Fn(TaskId) -> bool,
@@ -39,7 +39,7 @@ pub(super) struct Situation<'a> {
 
 /// What has become of a job under the last plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Past {
+pub(super) enum PreviousState {
     /// No plan has seen all its files.
     New,
     NoDuty,
@@ -50,7 +50,7 @@ pub(super) enum Past {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Duty {
+pub(super) enum Action {
     /// The host is chosen.
     Copy,
     /// The host is not chosen, but keeps its files of a pin until the chosen hosts have them.
@@ -58,7 +58,7 @@ pub(super) enum Duty {
 }
 
 /// This host's duty in a job, or why it refuses one for which it is chosen.
-pub(super) type Decision = Result<Duty, Problem>;
+pub(super) type Decision = Result<Action, Problem>;
 
 /// What to do. A hold that it does not mention stays.
 pub(super) struct Plan {
@@ -67,7 +67,7 @@ pub(super) struct Plan {
     pub(super) ends: BTreeMap<u32, Reason>,
 }
 
-impl Situation<'_> {
+impl PlanInput<'_> {
     pub(super) fn plan(&self, all: &AllJobs) -> Plan {
         let holds = self.cache.holds.iter();
         let ends =
@@ -86,7 +86,7 @@ impl Situation<'_> {
         active.sort_by_cached_key(|job| {
             (
                 !job.spec.is_pin,
-                (self.past)(job.id) != Past::Duty,
+                (self.past)(job.id) != PreviousState::Duty,
                 job.spec.created,
             )
         });
@@ -105,7 +105,7 @@ impl Situation<'_> {
                     self.admit(job, room).map_err(Problem::NoRoom)
                 }
             };
-            if admitted.is_ok() || duty == Duty::Copy {
+            if admitted.is_ok() || duty == Action::Copy {
                 plan.decisions
                     .push((Arc::clone(job), admitted.map(|()| duty)));
             }
@@ -113,21 +113,24 @@ impl Situation<'_> {
         plan
     }
 
-    fn evidence(&self, id: u32, kept: &Kept, all: &AllJobs) -> Evidence {
+    fn evidence(&self, id: u32, kept: &LocalHold, all: &AllJobs) -> Evidence {
         let standing = (self.standing)(id);
         let renews = |job: &Arc<Job>| {
             let mut shares = job.spec.share.iter().zip(&kept.share);
             shares.any(|(new, old)| new.address == old.address && new.follows(old))
                 && !self.cache.holds.contains_key(&job.id)
-                && matches!((self.past)(job.id), Past::New | Past::Duty)
+                && matches!(
+                    (self.past)(job.id),
+                    PreviousState::New | PreviousState::Duty
+                )
         };
         Evidence {
             standing,
             is_blocked: (self.block_of)(id).is_some()
                 && (kept.share.is_some() || !kept.tasks.iter().any(|it| (self.is_cached)(*it))),
-            is_taken_over: (self.past)(id) == Past::HandedOver
+            is_taken_over: (self.past)(id) == PreviousState::HandedOver
                 && all.get(&id).is_some_and(|job| !self.is_chosen(job)),
-            awaits_renewal: standing == Standing::Ended && all.values().any(renews),
+            awaits_renewal: standing == EntryStatus::Ended && all.values().any(renews),
             now: self.now,
             unix_ms: self.unix_ms,
             members: self.members,
@@ -148,24 +151,27 @@ impl Situation<'_> {
                 .all(|it| it.length == 0 || (self.is_cached)(it.task))
     }
 
-    fn duty(&self, job: &Job) -> Option<Duty> {
+    fn duty(&self, job: &Job) -> Option<Action> {
         let (spec, past) = (&job.spec, (self.past)(job.id));
         let is_inherited = self.inherited.contains(&job.id);
         let is_unsure = is_inherited
             && spec.is_pin
             && spec.hosts.count.is_some()
             && self.now - self.began < GRACE;
-        if past != Past::Expired && self.is_chosen(job) && (!is_unsure || self.has_files(job)) {
-            return (!is_abandoned(job, self.roster)).then_some(Duty::Copy);
+        if past != PreviousState::Expired
+            && self.is_chosen(job)
+            && (!is_unsure || self.has_files(job))
+        {
+            return (!is_abandoned(job, self.roster)).then_some(Action::Copy);
         }
         let has_some = match past {
             _ if self.cache.holds.contains_key(&job.id) => true,
-            Past::Duty => true,
-            Past::NoDuty | Past::HandedOver | Past::Expired => false,
-            Past::New if job.asking_host == self.me && !is_inherited => true,
-            Past::New => job.files.iter().any(|file| (self.is_cached)(file.task)),
+            PreviousState::Duty => true,
+            PreviousState::NoDuty | PreviousState::HandedOver | PreviousState::Expired => false,
+            PreviousState::New if job.asking_host == self.me && !is_inherited => true,
+            PreviousState::New => job.files.iter().any(|file| (self.is_cached)(file.task)),
         };
-        (spec.is_pin && has_some).then_some(Duty::HandOver)
+        (spec.is_pin && has_some).then_some(Action::HandOver)
     }
 
     /// Takes room for a job that has no hold, or says why it does not fit.
@@ -197,17 +203,23 @@ mod tests {
     use crate::members::roster::example;
 
     /// The plan of host 1 among three, whose cache takes 100 bytes and has file 9. Job 7 has ended, and 8 is blocked.
-    fn plan(jobs: Vec<Job>, held: u32, past: Past, since_restart: Option<Duration>) -> String {
+    fn plan(
+        jobs: Vec<Job>,
+        held: u32,
+        past: PreviousState,
+        since_restart: Option<Duration>,
+    ) -> String {
         let mut all: AllJobs = jobs.into_iter().map(|it| (it.id, Arc::new(it))).collect();
         let (began, members) = (Instant::now(), (1..=3).map(|it| example(it, |_| {})));
-        let holds = BTreeMap::from_iter(all.get(&held).map(|job| (held, Kept::of(job, began))));
+        let holds =
+            BTreeMap::from_iter(all.get(&held).map(|job| (held, LocalHold::of(job, began))));
         all.remove(&7);
-        let situation = Situation {
+        let situation = PlanInput {
             me: example(1, |_| {}).0.peer,
             roster: &Roster::default().next(began, members.collect()),
             now: began + since_restart.unwrap_or_default(),
             unix_ms: 0,
-            members: Testimony::default(),
+            members: MemberReports::default(),
             began,
             inherited: &since_restart
                 .map(|_| all.keys().copied().collect())
@@ -221,9 +233,9 @@ mod tests {
             past: &|_| past,
             standing: &|id| {
                 if id == 7 {
-                    Standing::Ended
+                    EntryStatus::Ended
                 } else {
-                    Standing::Open
+                    EntryStatus::Open
                 }
             },
             block_of: &|id| (id == 8).then(String::new),
@@ -231,8 +243,8 @@ mod tests {
         };
         let plan = situation.plan(&all);
         let words = plan.decisions.iter().map(|(job, decision)| match decision {
-            Ok(Duty::Copy) => format!("copy {}", job.id),
-            Ok(Duty::HandOver) => format!("keep {}", job.id),
+            Ok(Action::Copy) => format!("copy {}", job.id),
+            Ok(Action::HandOver) => format!("keep {}", job.id),
             Err(Problem::NoRoom(_)) => format!("decline {}", job.id),
             Err(_) => format!("refuse {}", job.id),
         });
@@ -243,16 +255,16 @@ mod tests {
     #[test]
     fn a_host_keeps_pins_until_others_do() {
         for (chosen, file, held, past, since_restart, expected) in [
-            ("h1", 1, 0, Past::New, None, "copy 1"),
-            ("h3", 1, 0, Past::New, None, ""),
-            ("h3", 9, 0, Past::New, None, "keep 1"),
-            ("h3", 1, 1, Past::Duty, None, "keep 1"),
-            ("h3", 9, 1, Past::HandedOver, None, "end 1"),
-            ("h1", 9, 1, Past::HandedOver, None, "copy 1"),
-            ("h3", 9, 0, Past::NoDuty, None, ""),
-            ("h1", 1, 0, Past::New, Some(GRACE / 2), ""),
-            ("h1", 9, 1, Past::New, Some(GRACE / 2), "copy 1"),
-            ("h1", 1, 0, Past::NoDuty, Some(GRACE), "copy 1"),
+            ("h1", 1, 0, PreviousState::New, None, "copy 1"),
+            ("h3", 1, 0, PreviousState::New, None, ""),
+            ("h3", 9, 0, PreviousState::New, None, "keep 1"),
+            ("h3", 1, 1, PreviousState::Duty, None, "keep 1"),
+            ("h3", 9, 1, PreviousState::HandedOver, None, "end 1"),
+            ("h1", 9, 1, PreviousState::HandedOver, None, "copy 1"),
+            ("h3", 9, 0, PreviousState::NoDuty, None, ""),
+            ("h1", 1, 0, PreviousState::New, Some(GRACE / 2), ""),
+            ("h1", 9, 1, PreviousState::New, Some(GRACE / 2), "copy 1"),
+            ("h1", 1, 0, PreviousState::NoDuty, Some(GRACE), "copy 1"),
         ] {
             let mut job = Job::example(1, true, file, 10);
             job.spec.hosts.names.insert(chosen.to_owned());
@@ -283,7 +295,7 @@ mod tests {
             ([share(1, 1, 90), pin(2, 2, 50)], 1, "copy 1, copy 2"),
             ([share(7, 1, 90), share(9, 1, 90)], 7, "copy 9"),
         ] {
-            assert_eq!(plan(jobs.into(), held, Past::New, None), expected);
+            assert_eq!(plan(jobs.into(), held, PreviousState::New, None), expected);
         }
     }
 }

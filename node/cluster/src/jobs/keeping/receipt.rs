@@ -11,7 +11,7 @@ use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::rule::{Kept, Standing};
+use super::rule::{EntryStatus, LocalHold};
 use crate::entries::end::has_ended;
 use crate::entries::job::{Job, key_of};
 use crate::entries::share::Share;
@@ -41,7 +41,7 @@ pub(super) fn hold_id(job: u32) -> String {
 }
 
 /// The jobs' holds in the store.
-pub(super) fn stored(jobs: &Jobs) -> impl Iterator<Item = (u32, Receipt, Kept)> + use<> {
+pub(super) fn stored(jobs: &Jobs) -> impl Iterator<Item = (u32, Receipt, LocalHold)> + use<> {
     jobs.cx
         .node
         .hooks()
@@ -50,11 +50,11 @@ pub(super) fn stored(jobs: &Jobs) -> impl Iterator<Item = (u32, Receipt, Kept)> 
         .filter_map(|hold| read(&hold))
 }
 
-fn read(hold: &Hold) -> Option<(u32, Receipt, Kept)> {
+fn read(hold: &Hold) -> Option<(u32, Receipt, LocalHold)> {
     let id = hold.id.strip_prefix(PREFIX)?.parse().ok()?;
     let receipt: Receipt = serde_json::from_slice(&hold.payload).ok()?;
     let left = receipt.seconds_left.map(Duration::from_secs);
-    let kept = Kept {
+    let kept = LocalHold {
         tasks: Arc::clone(&hold.tasks),
         bytes: receipt.bytes,
         share: receipt
@@ -70,7 +70,7 @@ fn read(hold: &Hold) -> Option<(u32, Receipt, Kept)> {
 pub(in crate::jobs) fn restore_entries(jobs: &Jobs) {
     let (name, record) = (jobs.record.name.as_str(), jobs.record.lock());
     let own = stored(jobs)
-        .filter(|(id, it, _)| it.record == name && it.standing(*id, &record) == Standing::Open);
+        .filter(|(id, it, _)| it.record == name && it.standing(*id, &record) == EntryStatus::Open);
     let entries = own.flat_map(|(_, it, _)| [it.entry].into_iter().chain(it.children));
     let known: BTreeSet<_> = record.stored().map(|it| &it.body.key).collect();
     let lost: Vec<_> = entries.filter(|it| !known.contains(&it.body.key)).collect();
@@ -124,7 +124,7 @@ impl Receipt {
     }
 
     /// Whether so much time has passed that a restart should not count it again.
-    pub(super) fn is_stale(&self, kept: &Kept, now: Instant) -> bool {
+    pub(super) fn is_stale(&self, kept: &LocalHold, now: Instant) -> bool {
         self.seconds_left.zip(kept.due).is_some_and(|(saved, due)| {
             let saved = Duration::from_secs(saved);
             saved.saturating_sub(due - now) >= (saved / 8).clamp(MIN_SAVE_PERIOD, MAX_SAVE_PERIOD)
@@ -132,7 +132,7 @@ impl Receipt {
     }
 
     /// Notes the time that is left, and returns the hold for the store.
-    pub(super) fn stamp(&mut self, id: u32, kept: &Kept, now: Instant) -> Hold {
+    pub(super) fn stamp(&mut self, id: u32, kept: &LocalHold, now: Instant) -> Hold {
         self.seconds_left = kept.due.map(|due| (due - now).as_secs() + 1);
         Hold {
             id: hold_id(id),
@@ -146,18 +146,18 @@ impl Receipt {
         }
     }
 
-    pub(super) fn standing(&self, id: u32, record: &Record) -> Standing {
+    pub(super) fn standing(&self, id: u32, record: &Record) -> EntryStatus {
         let Entry { body, author, .. } = &*self.entry;
         if record.get(&body.key).is_none()
             && record.grant_of(author).is_some_and(|it| it.is_revoked)
         {
-            Standing::Revoked
+            EntryStatus::Revoked
         } else if has_ended(record, &body.key, body.number, id)
             || has_ended(record, &key_of(id), 0, id)
         {
-            Standing::Ended
+            EntryStatus::Ended
         } else {
-            Standing::Open
+            EntryStatus::Open
         }
     }
 }

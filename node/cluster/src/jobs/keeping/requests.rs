@@ -10,10 +10,10 @@ use dfnode_node::ops::OpError;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use super::evidence;
 use super::receipt::{hold_id, stored};
 use super::room::{Budget, Cache};
 use super::rule::majority;
-use super::witnesses;
 use crate::entries::job::File;
 use crate::entries::share::Share;
 use crate::error::Error;
@@ -33,7 +33,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Refuses a share whose end this host's clock would get wrong.
 pub(crate) async fn check_clock(jobs: &Jobs, share: &Share) -> Result<(), Error> {
     let live = jobs.members.roster().others().len();
-    let (clocks, now) = (witnesses::clocks(jobs, CLOCK_TIMEOUT).await, unix_millis());
+    let (clocks, now) = (evidence::clocks(jobs, CLOCK_TIMEOUT).await, unix_millis());
     let late = clocks
         .iter()
         .filter(|it| **it >= share.expires.max(now + MAX_SKEW_MS));
@@ -53,12 +53,12 @@ pub(crate) async fn check_clock(jobs: &Jobs, share: &Share) -> Result<(), Error>
 }
 
 /// Holds the files of a share that has no entry yet. Dropping it ends that hold.
-pub(crate) struct Preliminary {
+pub(crate) struct TemporaryHold {
     jobs: Arc<Jobs>,
     id: String,
 }
 
-impl Preliminary {
+impl TemporaryHold {
     /// Brings the files to the disk, so that a failure comes before the name moves and its oldest version ends.
     pub(crate) async fn take(jobs: &Arc<Jobs>, owner: u32, files: &[File]) -> Result<Self, Error> {
         let (hooks, id) = (
@@ -106,7 +106,7 @@ impl Preliminary {
     }
 }
 
-impl Drop for Preliminary {
+impl Drop for TemporaryHold {
     fn drop(&mut self) {
         let (node, id) = (self.jobs.cx.node.clone(), std::mem::take(&mut self.id));
         // The next start ends those that are left.

@@ -6,9 +6,9 @@ use dfnode_node::store::Space;
 use dfnode_tracker::TaskId;
 use indicatif::BinaryBytes;
 
-use super::rule::Kept;
+use super::rule::LocalHold;
 use crate::entries::job::{AllJobs, File};
-use crate::jobs::progress::NO_ROOM;
+use crate::jobs::status::progress::NO_ROOM;
 use crate::jobs::versions::room_id;
 
 /// Whose room a job takes.
@@ -30,7 +30,7 @@ pub(super) struct Cache<'a> {
     pub(super) space: Space,
     /// The tasks that lie in files outside the cache.
     pub(super) references: &'a [TaskId],
-    pub(super) holds: &'a BTreeMap<u32, Kept>,
+    pub(super) holds: &'a BTreeMap<u32, LocalHold>,
 }
 
 /// What a host keeps, and may keep.

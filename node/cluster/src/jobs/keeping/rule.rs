@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::jobs::placement::Placement;
-use crate::jobs::progress::Here;
+use crate::jobs::status::progress::HostJobState;
 
 /// How many members are asked for their clocks and records.
 pub(super) const MAX_WITNESSES: usize = 5;
@@ -23,7 +23,7 @@ pub(super) const MAX_SUCCESSORS: usize = 8;
 
 /// A hold of this host.
 #[derive(Debug, Clone)]
-pub(super) struct Kept {
+pub(super) struct LocalHold {
     /// In order.
     pub(super) tasks: Arc<[TaskId]>,
     pub(super) bytes: u64,
@@ -35,7 +35,7 @@ pub(super) struct Kept {
 
 /// What the record says about a hold's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum EntryStatus {
     /// The entry is there, or nothing says what has become of it.
     Open,
     /// Signed entries have ended it.
@@ -46,7 +46,7 @@ pub(super) enum Standing {
 
 /// What the other members have just said.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Testimony {
+pub(super) struct MemberReports {
     /// The time that most of their clocks have reached.
     pub(super) unix_ms: Option<u64>,
     /// Whether this host has all the entries that most of them have.
@@ -56,7 +56,7 @@ pub(super) struct Testimony {
 /// All that may end a hold. The quota, other jobs and callers' requests are not part of it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Evidence {
-    pub(super) standing: Standing,
+    pub(super) standing: EntryStatus,
     /// Whether a block covers the share, or has left none of the pin's files on this host.
     pub(super) is_blocked: bool,
     /// The result of [`is_taken_over`].
@@ -65,7 +65,7 @@ pub(super) struct Evidence {
     pub(super) awaits_renewal: bool,
     pub(super) now: Instant,
     pub(super) unix_ms: u64,
-    pub(super) members: Testimony,
+    pub(super) members: MemberReports,
 }
 
 /// Why a hold ends.
@@ -78,7 +78,7 @@ pub(super) enum Reason {
     TakenOver,
 }
 
-impl Kept {
+impl LocalHold {
     /// The hold of a listed job, taken `now`.
     pub(super) fn of(job: &Job, now: Instant) -> Self {
         let mut tasks: Arc<[_]> = job.files.iter().map(|it| it.task).collect();
@@ -108,15 +108,20 @@ impl Kept {
             _ if evidence.is_blocked => Some(Reason::Blocked),
             _ if self.witnesses_of_expiry(now, unix_ms, members) >= 2 => Some(Reason::Expired),
             _ if evidence.is_taken_over => Some(Reason::TakenOver),
-            Standing::Ended if !evidence.awaits_renewal => Some(Reason::Ended),
-            Standing::Revoked if members.is_caught_up => Some(Reason::Discarded),
-            Standing::Open | Standing::Ended | Standing::Revoked => None,
+            EntryStatus::Ended if !evidence.awaits_renewal => Some(Reason::Ended),
+            EntryStatus::Revoked if members.is_caught_up => Some(Reason::Discarded),
+            EntryStatus::Open | EntryStatus::Ended | EntryStatus::Revoked => None,
         }
     }
 
     /// How many of three witnesses say that the share has expired: this host's clock, the daemon's running time, and
     /// the members' clocks.
-    pub(super) fn witnesses_of_expiry(&self, now: Instant, unix_ms: u64, members: Testimony) -> u8 {
+    pub(super) fn witnesses_of_expiry(
+        &self,
+        now: Instant,
+        unix_ms: u64,
+        members: MemberReports,
+    ) -> u8 {
         self.share.as_ref().map_or(0, |share| {
             u8::from(unix_ms >= share.expires)
                 + u8::from(self.due.is_some_and(|due| now >= due))
@@ -140,7 +145,7 @@ pub(super) fn agreed_time(mut clocks: Vec<u64>, known: usize) -> Option<u64> {
 /// Whether a host that is not chosen may give up its copy, given the `replies` of the first chosen hosts.
 ///
 /// A host that is leaving does not count. Otherwise two hosts that know different members could leave it to each other.
-pub(super) fn is_taken_over(placement: &Placement<'_>, replies: &[Here]) -> bool {
+pub(super) fn is_taken_over(placement: &Placement<'_>, replies: &[HostJobState]) -> bool {
     let staying = replies.iter().filter(|it| it.is_ready && !it.is_leaving);
     staying.count() >= placement.wanted.clamp(1, MAX_SUCCESSORS)
 }
