@@ -3,7 +3,7 @@
 //! A regular file appears complete or not at all. Stdout and special files (pipes, `/dev/null`) are written
 //! sequentially during the download.
 //!
-//! The file system is asked once what it can do (`node/content/src/abilities.rs`), and the way of writing follows from
+//! The file system is asked once what it can do (`node/content/src/fs_capabilities.rs`), and the way of writing follows from
 //! its answers. `lock` lets one command at a time write.
 
 mod basics;
@@ -28,9 +28,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dfnode_content::abilities::Abilities;
 use dfnode_content::destination::{Destination, HeldPath, real};
-use dfnode_content::replaced;
+use dfnode_content::fs_capabilities::FsCapabilities;
+use dfnode_content::replacement;
 use dfnode_content::share::Unpacker;
 use dfnode_content::stamp::Stamp;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
@@ -120,13 +120,13 @@ impl Output {
             Ok(found) if found.is_dir() => return Err(failed(io::ErrorKind::IsADirectory.into())),
             Ok(found) if !found.is_file() => {
                 let target = symlinks::resolve(&path).map_err(failed)?;
-                replaced::check(&target, &found).map_err(failed)?;
+                replacement::check(&target, &found).map_err(failed)?;
                 Sink::Stream(Box::new(Stream::open(&path, first).map_err(failed)?))
             }
             Ok(found) => {
                 // Replace the target of a symlink, not the link.
                 path = symlinks::resolve(&path).map_err(failed)?;
-                replaced::check(&path, &found).map_err(failed)?;
+                replacement::check(&path, &found).map_err(failed)?;
                 Sink::File(None)
             }
             Err(_) if names_a_folder(&path) => {
@@ -163,7 +163,7 @@ impl Output {
         let path = held.path().to_owned();
         let checked = match fs::symlink_metadata(&path) {
             Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-            Ok(found) => replaced::check(&path, &found),
+            Ok(found) => replacement::check(&path, &found),
             Err(_) => Ok(()),
         };
         checked.map_err(|source| cannot_write(&path, source))?;
@@ -188,7 +188,7 @@ impl Output {
     /// second writer only repeats it. [`remove_strays`] finds a killed one's draft, unless a link has led it elsewhere.
     pub(super) fn needs_lock(&self, length: Option<u64>) -> bool {
         length.is_none_or(|it| it > MAX_UNLOCKED_BYTES) || {
-            let can = Abilities::of(folder_of(&self.path));
+            let can = FsCapabilities::of(folder_of(&self.path));
             !(can.nameless_files || can.renames && self.held.is_some())
         }
     }

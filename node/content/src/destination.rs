@@ -19,7 +19,7 @@ use std::sync::LazyLock;
 
 use rustix::fs::{Mode, OFlags, open};
 
-use crate::replaced;
+use crate::replacement;
 
 /// Where this process finds its open files.
 const OWN_FILES: &str = "/proc/self/fd";
@@ -64,7 +64,7 @@ impl Destination {
         let held = self.hold_to_replace()?;
         let found = fs::symlink_metadata(&held.path).ok();
         let link = found.filter(|it| self.listed > 0 && it.is_symlink());
-        if link.is_some_and(|link| replaced::is_of_a_writer(&held.path, &link)) {
+        if link.is_some_and(|link| replacement::is_of_a_writer(&held.path, &link)) {
             return Ok(Some(held));
         }
         let is_users = held.leads_on(self.listed > 0)?;

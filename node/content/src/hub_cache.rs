@@ -17,9 +17,9 @@ use dfnode_source::hubs::{Place, id_of_pointer, is_hash};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, open, utimensat};
 use serde_json::{Map, Value, json};
 
-use crate::abilities::Abilities;
 use crate::destination::Destination;
-use crate::replaced;
+use crate::fs_capabilities::FsCapabilities;
+use crate::replacement;
 
 /// The mode that the library gives its locks, so that a team can share them.
 const LOCK_MODE: u32 = 0o664;
@@ -126,7 +126,7 @@ impl Snapshot {
         let destination = Destination::new(self.locks().join(format!("{digest}.lock")), 3);
         let held = destination.hold_to_replace()?;
         for folder in destination.path.ancestors().skip(1).take(2) {
-            replaced::check(folder, &fs::symlink_metadata(folder)?)?;
+            replacement::check(folder, &fs::symlink_metadata(folder)?)?;
         }
         let open = |flags| {
             let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -139,7 +139,7 @@ impl Snapshot {
         }
         // Only NFS needs the right to write.
         let file = open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?;
-        replaced::check(held.path(), &file.metadata()?)?;
+        replacement::check(held.path(), &file.metadata()?)?;
         Ok(file)
     }
 
@@ -213,7 +213,7 @@ impl Snapshot {
         let path = self.repository.join("refs").join(&self.revision);
         let is_right = fs::symlink_metadata(&path).is_ok_and(|found| {
             path.is_file()
-                && replaced::check(&path, &found).is_ok()
+                && replacement::check(&path, &found).is_ok()
                 && fs::read(&path).is_ok_and(|it| it == self.commit.as_bytes())
         });
         if self.revision == self.commit || is_right {
@@ -269,12 +269,12 @@ fn target_of(path: &str, digest: &str) -> String {
 
 fn is_link_to(link: &Path, target: &str) -> bool {
     fs::read_link(link).is_ok_and(|it| it == Path::new(target))
-        && fs::symlink_metadata(link).is_ok_and(|it| replaced::check(link, &it).is_ok())
+        && fs::symlink_metadata(link).is_ok_and(|it| replacement::check(link, &it).is_ok())
 }
 
 /// Replaces the held `path` with what `make` creates, atomically if the file system can.
 fn replace(path: &Path, make: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    if !Abilities::of(path.parent().unwrap_or(path)).renames {
+    if !FsCapabilities::of(path.parent().unwrap_or(path)).renames {
         let again = || fs::remove_file(path).and_then(|()| make(path));
         return match make(path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => again(),

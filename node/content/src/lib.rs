@@ -8,22 +8,22 @@
 //! - [`local`] and [`helper`] are the two sources that the caller reads itself, with its own rights.
 //! - [`share`] has both sides of a shared folder.
 //! - [`destination`], [`hub_cache`] and [`stamp`] say where files go, and which are there already.
-//! - [`replaced`] gives a new output the owner and the permissions of the old one.
+//! - [`replacement`] gives a new output the owner and the permissions of the old one.
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
-pub mod abilities;
 pub mod catalogue;
 pub mod destination;
+pub mod fs_capabilities;
 pub mod helper;
 pub mod hub_cache;
 pub mod image;
 pub mod local;
 mod ops;
+mod paged_listing;
 pub mod registry;
-pub mod replaced;
+pub mod replacement;
 mod resolve;
-mod rounds;
 mod selection;
 pub mod share;
 pub mod stamp;
@@ -31,7 +31,7 @@ mod target;
 pub mod upstream;
 mod walk;
 
+pub use self::paged_listing::PagedListing;
 pub use self::resolve::{Access, Contents, File, moved, resolve};
-pub use self::rounds::Rounds;
 pub use self::selection::Selection;
 pub use self::target::Target;

@@ -24,7 +24,7 @@ const COARSE_TICK: Duration = Duration::from_secs(2);
 const FINE_TICK: Duration = Duration::from_millis(20);
 
 /// A hash of a [`Stamp`], and of a file's length and time.
-pub type Mark = [u8; 32];
+pub type StampHash = [u8; 32];
 
 /// Says that a file holds a version of a URL.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +41,7 @@ impl Stamp {
         let Some(found) = fs::metadata(path).ok().filter(Metadata::is_file) else {
             return false;
         };
-        let mut mark = Mark::default();
+        let mut mark = StampHash::default();
         found.mtime_nsec() == nanoseconds(self.url, self.version, found.len(), found.mtime())
             || getxattr(path, ATTRIBUTE, &mut mark[..]).is_ok() && mark == self.mark(&found)
     }
@@ -79,7 +79,7 @@ impl Stamp {
     }
 
     /// The mark of a file that holds this version and is as in `found`.
-    pub fn mark(&self, found: &Metadata) -> Mark {
+    pub fn mark(&self, found: &Metadata) -> StampHash {
         let (url, version, length) = (self.url, self.version.as_bytes(), found.len());
         let (seconds, nanoseconds) = (found.mtime(), found.mtime_nsec());
         blake3::hash(format!("{url} {version:?} {length} {seconds} {nanoseconds}").as_bytes())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::registry::outage;
-use dfnode_content::registry::patience::DOCKER_PING_TIMEOUT;
+use dfnode_content::registry::timeouts::DOCKER_PING_TIMEOUT;
 use dfnode_content::upstream::UpstreamError;
 use dfnode_content::upstream::hosts::Verdict;
 use dfnode_http::{Lapse, Wait};

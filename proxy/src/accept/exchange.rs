@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::outage::{HasAlternative, IsPull};
-use dfnode_content::registry::patience::Came;
+use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::upstream::{body, head, strip, trace_parent, url_of};
 use dfnode_http::{Body, Http2Link, classify};
 use dfnode_node::outbound::ConnectionLogins;
@@ -239,7 +239,7 @@ fn for_sharing(request: &Request<Body>) -> Request<()> {
     if let Some(alternative) = request.extensions().get::<HasAlternative>() {
         head.extensions_mut().insert(*alternative);
     }
-    if let Some(came) = request.extensions().get::<Came>() {
+    if let Some(came) = request.extensions().get::<ArrivalTime>() {
         head.extensions_mut().insert(*came);
     }
     if request.extensions().get::<HasFallback>().is_some() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_content::registry::Base;
 use dfnode_content::registry::outage::HasAlternative;
-use dfnode_content::registry::patience::Came;
+use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::upstream::head;
 use dfnode_http::{Body, copy};
 use dfnode_node::outbound::ConnectionLogins;
@@ -114,7 +114,7 @@ pub(crate) async fn serve(
         );
         let account = request.extensions().get::<Account>().cloned();
         asked.extensions_mut().insert(account.unwrap_or_default());
-        asked.extensions_mut().insert(Came(Instant::now()));
+        asked.extensions_mut().insert(ArrivalTime(Instant::now()));
         let ask = |alternative| registry.read(shared, &asked, logins.clone(), alternative);
         Box::pin(mirror_chain::serve(shared, &mirrors, &asked, ask)).await
     } else {

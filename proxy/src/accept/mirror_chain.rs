@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_api::policy::Blocked;
 use dfnode_content::registry::outage::HasAlternative;
-use dfnode_content::registry::patience::Came;
+use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::registry::{ContentPath, anonymous};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::{body, head, is_unavailable};
@@ -152,7 +152,7 @@ async fn ask(
             .bypasses
             .add(&mirror.origin.authority, Bypass::OtherTarget);
     }
-    let came = request.extensions().get::<Came>().copied();
+    let came = request.extensions().get::<ArrivalTime>().copied();
     let mut request = head(request);
     *request.uri_mut() = uri;
     remove_login(request.headers_mut());

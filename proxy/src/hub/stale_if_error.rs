@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, Wanted};
+use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, WantedFiles};
 use dfnode_http::{Body, Lapse};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Place, is_hash};
@@ -31,7 +31,7 @@ pub(super) async fn absent_file(
     let noted = Repository::of(&shared.notes, place, None)?
         .for_caller(&caller, None)
         .await
-        .recall_file(Wanted::Unstated, Reach::Here)
+        .recall_file(WantedFiles::Unstated, Reach::Here)
         .await?;
     noted.file.is_none().then(|| absent(Some(noted.commit)))
 }
@@ -61,7 +61,7 @@ pub(super) async fn listing(
     let repository = repository(&place)?.for_caller(&caller, lapse).await;
     let tree = async {
         let listing = listing?;
-        let (commit, tree, meaning) = repository.recall_tree(Wanted::Unstated).await?;
+        let (commit, tree, meaning) = repository.recall_tree(WantedFiles::Unstated).await?;
         if let Some(meaning) = meaning {
             warn!("{meaning}");
         }

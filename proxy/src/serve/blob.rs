@@ -16,7 +16,7 @@ use std::time::Duration;
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::authorize::{self, Verdict};
-use dfnode_content::registry::question::DIGEST;
+use dfnode_content::registry::probe::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
 use dfnode_content::upstream::{body, head, set, url_of};
 use dfnode_http::{Body, Wait};

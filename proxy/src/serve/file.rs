@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::registry::authorize::holds_for_any_range;
-use dfnode_content::registry::question;
+use dfnode_content::registry::probe;
 use dfnode_content::upstream::credential::{for_source, is_plain};
 use dfnode_content::upstream::{UpstreamError, head, url_of};
 use dfnode_http::{Body, ResponseClass, Wait, classify, copy};
@@ -119,7 +119,7 @@ pub(crate) async fn serve_or_redirect(
             if can_be_shared(&answer, wanted)
                 && !varies_on_dropped(answer.headers(), request.headers(), &get) =>
         {
-            let told = (answer.headers().clone(), question::length_of(&answer));
+            let told = (answer.headers().clone(), probe::length_of(&answer));
             if let Some(claim) = &claim {
                 claim.response().put(answer);
             }
@@ -427,7 +427,7 @@ fn can_be_shared(answer: &Response<Body>, wanted: RequestedRange) -> bool {
     );
     let is_dated = headers.contains_key(LAST_MODIFIED) && !is_for_one_user(headers);
     let has_name = strong_etag(headers).is_some() || is_dated;
-    let is_whole = wanted == RequestedRange::All && question::length_of(answer).is_some();
+    let is_whole = wanted == RequestedRange::All && probe::length_of(answer).is_some();
     is_content && (has_name || is_whole) && !headers.contains_key(CONTENT_ENCODING)
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use dfnode_content::catalogue::Catalogue;
-use dfnode_content::registry::outage::{self, Asked, HasAlternative};
-use dfnode_content::registry::{ContentPath, question, witness};
+use dfnode_content::registry::outage::{self, HasAlternative, Responder};
+use dfnode_content::registry::{ContentPath, probe, recording};
 use dfnode_content::upstream::redirect::FinalResponse;
 use dfnode_http::{Body, copy};
 use hyper::{Method, Request, Response};
@@ -40,14 +40,14 @@ pub(crate) async fn serve(
         let answered = shared.client.send(origin, again, None).await;
         answered.map(FinalResponse::first)
     };
-    let deadline = insists.then(question::busy_deadline);
-    let asking = question::ask(&shared.registries, origin, request, deadline, send);
+    let deadline = insists.then(probe::busy_deadline);
+    let asking = probe::ask(&shared.registries, origin, request, deadline, send);
     let answered = match Box::pin(asking).await {
-        Asked::Registry(answered) => (*answered).map(|last| last.answer),
-        Asked::Notes(content) => return outage::head_of(&content),
+        Responder::Registry(answered) => (*answered).map(|last| last.answer),
+        Responder::Notes(content) => return outage::head_of(&content),
     };
     if let Some((path, answer)) = manifest.zip(answered.as_ref().ok())
-        && let Some(content) = question::granted(answer, path)
+        && let Some(content) = probe::granted(answer, path)
     {
         shared
             .registries
@@ -56,7 +56,7 @@ pub(crate) async fn serve(
         Catalogue::of(&shared.node)
             .saw_manifest(origin, request, &content.digest, None, true)
             .await;
-        witness::saw(&shared.registries, origin, request, Some(content));
+        recording::saw(&shared.registries, origin, request, Some(content));
     }
     shared.bypasses.add(&origin.authority, Bypass::NoContent);
     relay::respond(shared, answered, None)

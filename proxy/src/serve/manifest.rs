@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::manifest::{self, ManifestError};
-use dfnode_content::registry::patience::has_deadline;
+use dfnode_content::registry::timeouts::has_deadline;
 use dfnode_content::upstream::body;
 use dfnode_http::{Body, Wait, copy};
 use futures::FutureExt as _;

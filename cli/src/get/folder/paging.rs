@@ -24,7 +24,7 @@ const SPELLING_MASK: u64 = (1 << 24) - 1;
 /// The rest of a folder's listing.
 #[derive(Debug)]
 pub(in crate::get) struct RemainingPages<'a> {
-    rounds: dfnode_content::Rounds<'a>,
+    rounds: dfnode_content::PagedListing<'a>,
     selection: &'a Selection,
     folder: Destination,
     /// The hash of each output so far, and that of its URL. It is all that stays of a round.
@@ -58,7 +58,7 @@ fn is_taken(path: &Path, top: &Path) -> bool {
 impl<'a> RemainingPages<'a> {
     /// Returns `None` if the first round was all.
     pub(in crate::get) fn after(
-        rounds: dfnode_content::Rounds<'a>,
+        rounds: dfnode_content::PagedListing<'a>,
         selection: &'a Selection,
         folder: Destination,
     ) -> Option<Self> {

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use anyhow::anyhow;
 use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_content::{Contents, File, Rounds, Selection, Target, moved, resolve, stamp};
+use dfnode_content::{Contents, File, PagedListing, Selection, Target, moved, resolve, stamp};
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::{Entry, Meaning};
 use dfnode_source::hubs::Place;
@@ -103,7 +103,7 @@ pub(in crate::get) async fn make<'a>(
             if is_alone {
                 plan.folder.clone_from(&folder.path);
             }
-            let mut rounds = Rounds::of(&base, selection).filter(|_| is_alone && may_stream);
+            let mut rounds = PagedListing::of(&base, selection).filter(|_| is_alone && may_stream);
             let listing = (selection, rounds.as_mut());
             let added = plan.add_folder(shared, &base, listing, &folder).await;
             rest = rounds.and_then(|it| RemainingPages::after(it, selection, folder.clone()));
@@ -213,7 +213,7 @@ impl Plan {
     pub(in crate::get) async fn following(
         &self,
         shared: &CommandContext,
-        rounds: &mut Rounds<'_>,
+        rounds: &mut PagedListing<'_>,
         selection: &Selection,
         folder: &Destination,
     ) -> Result<Self, Failure> {
@@ -274,7 +274,7 @@ impl Plan {
         &mut self,
         shared: &CommandContext,
         base: &Fetch,
-        (selection, rounds): (&Selection, Option<&mut Rounds<'_>>),
+        (selection, rounds): (&Selection, Option<&mut PagedListing<'_>>),
         folder: &Destination,
     ) -> Result<(), Failure> {
         check_is_no_file(&folder.path)?;
@@ -459,7 +459,7 @@ impl Plan {
         &mut self,
         shared: &CommandContext,
         base: &Fetch,
-        ([selection, wanted], rounds): ([&Selection; 2], Option<&mut Rounds<'_>>),
+        ([selection, wanted], rounds): ([&Selection; 2], Option<&mut PagedListing<'_>>),
         output: &Path,
     ) -> Result<Contents, Failure> {
         let mut listing = Listing {

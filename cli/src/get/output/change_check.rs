@@ -5,7 +5,7 @@
 use std::fs;
 
 use dfnode_content::destination::Destination;
-use dfnode_content::stamp::{Mark, Stamp};
+use dfnode_content::stamp::{Stamp, StampHash};
 use dfnode_source::Entry;
 use dfnode_tracker::{TaskId, VersionId};
 
@@ -22,7 +22,7 @@ pub(in crate::get) struct ChangeCheck {
     /// Whether it has a stamp. A single file keeps its true time instead, which programs such as make rely on.
     pub(in crate::get) is_stamped: bool,
     /// What the command before this one has written, if this one has waited for it.
-    pub(in crate::get) handed: Option<Mark>,
+    pub(in crate::get) handed: Option<StampHash>,
     /// Whether only the node can tell the version.
     pub(in crate::get) needs_probe: bool,
     /// Whether one byte is asked for, to learn the version and whether the source confirms it.
@@ -63,7 +63,7 @@ impl ChangeCheck {
     }
 
     /// Prepares the download, now that it is this command's turn.
-    pub(in crate::get) fn begin(&mut self, handed: Option<Mark>) {
+    pub(in crate::get) fn begin(&mut self, handed: Option<StampHash>) {
         self.handed = handed;
         self.is_probing = self.needs_probe
             && !self.is_wrong
@@ -102,7 +102,7 @@ impl ChangeCheck {
     }
 
     /// The mark of the file, if it holds the node's version.
-    pub(in crate::get) fn mark(&self) -> Option<Mark> {
+    pub(in crate::get) fn mark(&self) -> Option<StampHash> {
         Some(
             self.stamp?
                 .mark(&fs::metadata(&self.destination.path).ok()?),

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dfnode_content::abilities::{Abilities, create_nameless, give_name};
+use dfnode_content::fs_capabilities::{FsCapabilities, create_nameless, give_name};
 use dfnode_content::stamp::Stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
@@ -24,7 +24,7 @@ use super::final_name::FinalName;
 use super::hidden::{self, HiddenName};
 use super::leftover::Leftover;
 use super::pipe_reader::{PipeReader, ended_early};
-use super::replaced;
+use super::replacement;
 use super::writeback::Writeback;
 
 /// Preallocation does not pay off for a new file below this size.
@@ -64,7 +64,7 @@ pub(in crate::get) struct Draft {
     placed: Option<Vec<Range<u64>>>,
     /// Set for a large draft that will replace a file.
     writeback: Option<Writeback>,
-    abilities: Abilities,
+    abilities: FsCapabilities,
     /// Whether there was no file when the draft began.
     is_first: bool,
     /// It is put on the file before that gets its name.
@@ -100,7 +100,7 @@ impl Draft {
         leftover: Option<Leftover>,
         may_truncate: bool,
     ) -> io::Result<Self> {
-        let (can, is_pipe) = (Abilities::of(folder_of(path)), started.file.is_pipe());
+        let (can, is_pipe) = (FsCapabilities::of(folder_of(path)), started.file.is_pipe());
         let mut old = fs::symlink_metadata(path).ok();
         if old.take_if(|it| it.is_symlink() && !can.renames).is_some() {
             fs::remove_file(path)?;
@@ -124,7 +124,7 @@ impl Draft {
             is_resumed: false,
         };
         if let Some(Leftover { file, name }) = leftover.filter(|it| it.suits(started))
-            && replaced::copy_permissions(&file, path).is_ok()
+            && replacement::copy_permissions(&file, path).is_ok()
         {
             let mut draft = begin((file, DraftLocation::Beside(name)));
             draft.is_resumed = true;
@@ -152,7 +152,7 @@ impl Draft {
 
     fn prepare_new(mut self) -> io::Result<Self> {
         if !matches!(self.location, DraftLocation::Final(_)) {
-            replaced::copy_permissions(&self.file, &self.path)?;
+            replacement::copy_permissions(&self.file, &self.path)?;
         }
         self.is_deferred = self.part == ALL && self.reflink(0);
         if !self.is_deferred {
@@ -315,7 +315,7 @@ impl Draft {
         if let Some((old, stamp)) = old.zip(self.stamp)
             && (replaces && self.is_first && !is_placed)
             && (old.is_file() && stamp.is_on(&self.path))
-            && replaced::check(&self.path, &old).is_ok()
+            && replacement::check(&self.path, &old).is_ok()
         {
             // Another command has written the same file meanwhile.
             return Ok(());
@@ -425,7 +425,7 @@ impl Draft {
 }
 
 /// Creates the draft of `path` in the best way that its file system allows.
-fn create(path: &Path, can: Abilities) -> io::Result<(File, DraftLocation)> {
+fn create(path: &Path, can: FsCapabilities) -> io::Result<(File, DraftLocation)> {
     if can.nameless_files {
         create_nameless(folder_of(path)).map(|file| (file, DraftLocation::Nameless))
     } else if can.renames {
@@ -455,7 +455,7 @@ fn open_old(path: &Path) -> io::Result<File> {
     // Symlinks are already resolved, and opening a FIFO must not block.
     let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let old = File::from(open(path, flags, Mode::empty())?);
-    replaced::check(path, &old.metadata()?)?;
+    replacement::check(path, &old.metadata()?)?;
     Ok(old)
 }
 

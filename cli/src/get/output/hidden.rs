@@ -6,8 +6,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dfnode_content::abilities::give_name;
-use dfnode_content::replaced;
+use dfnode_content::fs_capabilities::give_name;
+use dfnode_content::replacement;
 use dfnode_node::ambient;
 
 use super::basics::folder_of;
@@ -77,7 +77,7 @@ pub(super) fn remove_drafts(path: &Path) -> Option<Leftover> {
     let (drafts, mut leftover): (Vec<_>, _) = (drafts.collect(), None);
     for entry in drafts {
         if let (draft, Ok(found)) = (entry.path(), entry.metadata())
-            && replaced::is_of_a_writer(&draft, &found)
+            && replacement::is_of_a_writer(&draft, &found)
         {
             leftover = leftover.or_else(|| Leftover::claim(&draft, path));
             // A draft that stays costs only space.

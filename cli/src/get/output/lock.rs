@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use dfnode_content::abilities::{Abilities, open_and_lock};
-use dfnode_content::replaced;
-use dfnode_content::stamp::Mark;
+use dfnode_content::fs_capabilities::{FsCapabilities, open_and_lock};
+use dfnode_content::replacement;
+use dfnode_content::stamp::StampHash;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::{self, Clock};
 use rustix::fs::{
@@ -76,7 +76,7 @@ pub(in crate::get) struct Waiter {
     /// Its identity and time, and since when they have been so.
     last_seen: Option<((u64, i64, i64), Now)>,
     /// What the last writer has said of its finished output.
-    pub(in crate::get) mark: Option<Mark>,
+    pub(in crate::get) mark: Option<StampHash>,
     leftover: Option<Leftover>,
 }
 
@@ -84,7 +84,7 @@ impl Waiter {
     pub(in crate::get) fn new(output: &Path) -> Self {
         let mut name = hidden::stem_of(output);
         // In a folder such as `/tmp`, each user waits only for their own commands.
-        if fs::metadata(folder_of(output)).is_ok_and(|it| replaced::is_common(&it)) {
+        if fs::metadata(folder_of(output)).is_ok_and(|it| replacement::is_common(&it)) {
             name = format!("{name}{}.", rustix::process::geteuid().as_raw());
         }
         Self {
@@ -110,7 +110,7 @@ impl Waiter {
     pub(in crate::get) fn ask(&mut self) -> LockOutcome<Lock> {
         let earlier = self.watched.take();
         let turn = self.try_take().unwrap_or(LockOutcome::Ours(None));
-        let mut mark = Mark::default();
+        let mut mark = StampHash::default();
         if earlier.is_some_and(|it| it.read_exact_at(&mut mark, MARK_OFFSET).is_ok()) {
             self.mark = Some(mark);
         }
@@ -122,7 +122,7 @@ impl Waiter {
     }
 
     fn try_take(&mut self) -> Option<LockOutcome<Lock>> {
-        let can = Abilities::of(folder_of(&self.output));
+        let can = FsCapabilities::of(folder_of(&self.output));
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let folder = open(folder_of(&self.output), flags, Mode::empty()).ok();
         let folder = File::from(folder.filter(|_| can.removes)?);
@@ -147,14 +147,14 @@ impl Waiter {
     }
 
     /// Returns whether the other writer's file is gone, or `None` if that file is no reason to wait.
-    fn remove_if_dead(&mut self, can: Abilities) -> Option<bool> {
+    fn remove_if_dead(&mut self, can: FsCapabilities) -> Option<bool> {
         // Opening also refreshes the time that a network file system has cached.
         let Ok((file, locked)) = open_and_lock(&self.path()) else {
             return self.judge(None);
         };
         let outcome = if can.locks && locked == Err(Errno::WOULDBLOCK) {
             // A network file system may have forgotten a file that has just been removed.
-            let is_planted = |it: Metadata| !replaced::is_of_a_writer(&self.path(), &it);
+            let is_planted = |it: Metadata| !replacement::is_of_a_writer(&self.path(), &it);
             (!file.metadata().is_ok_and(is_planted)).then_some(false)
         } else {
             self.judge(Some(&file).filter(|_| can.locks))
@@ -170,7 +170,7 @@ impl Waiter {
         let Ok(found) = fs::symlink_metadata(&path) else {
             return Some(true);
         };
-        if !found.is_file() || !replaced::is_of_a_writer(&path, &found) {
+        if !found.is_file() || !replacement::is_of_a_writer(&path, &found) {
             return None;
         }
         let (mut is_dead, is_locked) = (self.is_silent(&found), locked.is_some());
@@ -240,7 +240,7 @@ impl Lock {
     }
 
     /// Tells the waiting commands what the output holds.
-    pub(in crate::get) fn leave(&self, mark: &Mark) {
+    pub(in crate::get) fn leave(&self, mark: &StampHash) {
         // Without it they write the output again.
         publish(&self.file, mark, MARK_OFFSET);
     }
@@ -270,7 +270,7 @@ fn publish(file: &File, bytes: &[u8; 32], offset: u64) {
 
 /// Whoever can open the file can keep its lock for ever, so only those may who could replace the output.
 fn mode_for_team(folder: &Metadata, file: &Metadata) -> Option<u32> {
-    if replaced::is_common(folder) {
+    if replacement::is_common(folder) {
         None
     } else if folder.mode() & 0o002 != 0 {
         Some(0o666)

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dfnode_content::replaced;
+use dfnode_content::replacement;
 use dfnode_node::ambient::Clock;
 use tokio::time::sleep;
 
@@ -61,7 +61,7 @@ fn unlocked_drafts(folder: &Path) -> Vec<PathBuf> {
     let is_locked = |stem: &str| locks.iter().any(|it| it.starts_with(stem));
     let is_ours = |path: &PathBuf| {
         fs::symlink_metadata(path).is_ok_and(|it| {
-            it.is_file() && it.len() <= MAX_UNLOCKED_BYTES && replaced::is_of_a_writer(path, &it)
+            it.is_file() && it.len() <= MAX_UNLOCKED_BYTES && replacement::is_of_a_writer(path, &it)
         })
     };
     let unlocked = drafts

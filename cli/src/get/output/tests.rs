@@ -139,7 +139,7 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     output.advance(&progress(0..5, 5)).unwrap();
     // A killed process runs no destructors.
     std::mem::forget(output);
-    if !Abilities::of(folder.path()).nameless_files {
+    if !FsCapabilities::of(folder.path()).nameless_files {
         assert_eq!(names(&folder).len(), 1);
         hidden::remove_drafts(&path);
     }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::destination::Destination;
-use dfnode_content::replaced;
+use dfnode_content::replacement;
 use dfnode_content::stamp::Stamp;
 use dfnode_source::Entry;
 use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
@@ -184,9 +184,9 @@ pub(in crate::get) fn may_keep(destination: &Destination) -> bool {
         if found.is_file() {
             access(&file, Access::READ_OK)?;
         }
-        replaced::check(&file, &found)
+        replacement::check(&file, &found)
     };
-    links_in(destination).all(|(link, found)| replaced::is_of_a_writer(link, &found))
+    links_in(destination).all(|(link, found)| replacement::is_of_a_writer(link, &found))
         && check().is_ok()
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_content::Selection;
 use dfnode_content::destination::Destination;
-use dfnode_content::share::{File, Inside, List, MAX_LIST_BYTES, OutputFolder, on_disk};
+use dfnode_content::share::{File, InnerPath, List, MAX_LIST_BYTES, OutputFolder, on_disk};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::share::Address;
@@ -145,16 +145,16 @@ impl Version<'_> {
         let (path, request) = (&destination.path, self.request(self.address, previous));
         let list = read_list(self.shared, request, self.address).await?;
         let list = match list.inside(self.inside) {
-            Ok(Inside::Folder(_)) if is_stdout(path) => {
+            Ok(InnerPath::Folder(_)) if is_stdout(path) => {
                 return Err(Failure::usage(
                     "this is a shared folder, so its output must be a folder",
                 ));
             }
-            Ok(Inside::Folder(below)) => {
+            Ok(InnerPath::Folder(below)) => {
                 drop(list);
                 below
             }
-            Ok(Inside::File(file)) => {
+            Ok(InnerPath::File(file)) => {
                 return self
                     .one_file(&list, &file, destination, previous)
                     .boxed()
@@ -203,8 +203,8 @@ impl Version<'_> {
         if let Some(previous) = previous {
             let reading = read_list(self.shared, self.request(previous, None), previous);
             earlier = reading.await.ok().map(|all| match all.inside(self.inside) {
-                Ok(Inside::Folder(below)) => below,
-                Ok(Inside::File(_)) | Err(_) => all,
+                Ok(InnerPath::Folder(below)) => below,
+                Ok(InnerPath::File(_)) | Err(_) => all,
             });
         }
         let bases = earlier.as_ref().or_else(|| target.present());

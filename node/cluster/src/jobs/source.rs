@@ -18,7 +18,7 @@ use dfnode_api::policy::plain;
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::Resolved;
-use dfnode_content::catalogue::notes::job::{Subject, of_listings, of_read};
+use dfnode_content::catalogue::notes::job::{ResolvedName, of_listings, of_read};
 use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
@@ -64,7 +64,7 @@ pub(super) struct JobSource {
     count: usize,
     bytes: u64,
     resolved: Vec<Resolved>,
-    subjects: Vec<Subject>,
+    subjects: Vec<ResolvedName>,
     caller: Caller,
     known: Mutex<ReadResults>,
     is_pin: bool,
@@ -103,7 +103,7 @@ impl JobSource {
         is_pin: bool,
         files: Vec<Wanted>,
         resolved: Vec<Resolved>,
-        subjects: Vec<Subject>,
+        subjects: Vec<ResolvedName>,
     ) -> Result<Self, Error> {
         let first = files
             .first()
@@ -215,7 +215,7 @@ impl JobSource {
         jobs: &Jobs,
         id: u32,
         files: Vec<Wanted>,
-        mut subjects: Vec<Subject>,
+        mut subjects: Vec<ResolvedName>,
         mut first: Option<StartedFetch>,
     ) -> Result<(), Error> {
         let job = jobs
@@ -247,7 +247,7 @@ impl JobSource {
         cx.batch.end();
         let ((), (), mut noted) = read?;
         noted.extend(of_read(&jobs.notes, &subjects).await);
-        let is_exact = subjects.iter().any(Subject::has_exact_listing);
+        let is_exact = subjects.iter().any(ResolvedName::has_exact_listing);
         self.has_exact_listing.store(is_exact, Ordering::Relaxed);
         self.known.lock().notes.extend(noted);
         Ok(())

@@ -19,7 +19,7 @@ pub(super) const END: u8 = 0xff;
 /// What an entry says about its name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Form {
+pub(super) enum EntryKind {
     /// The tag or branch stood for this digest or commit.
     Version(String),
     /// The source listed these files.
@@ -38,7 +38,7 @@ pub(super) enum Form {
 
 /// Who learned something, and where.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Witness {
+pub(super) struct Provenance {
     /// The endpoint of a store or hub, or an empty text. `None` if the request had options that select other content.
     pub(super) source: Option<String>,
     /// The user who chose the source. `None` if an operator did, as for jobs and most requests of the proxy.
@@ -47,7 +47,7 @@ pub(super) struct Witness {
     pub(super) is_public: bool,
 }
 
-impl Witness {
+impl Provenance {
     pub(super) fn audience(&self) -> Audience {
         if self.is_public {
             Audience::Everybody
@@ -62,12 +62,12 @@ impl Witness {
 pub(super) struct Head {
     /// A [key](crate::Target::key).
     pub(super) name: String,
-    pub(super) form: Form,
-    pub(super) witness: Witness,
+    pub(super) form: EntryKind,
+    pub(super) witness: Provenance,
 }
 
 impl Head {
-    pub(super) fn new(name: String, form: Form, witness: &Witness) -> Self {
+    pub(super) fn new(name: String, form: EntryKind, witness: &Provenance) -> Self {
         let witness = witness.clone();
         Self {
             name,
@@ -149,7 +149,7 @@ impl Entry {
     }
 
     pub(super) fn version(&self) -> Option<&str> {
-        let Form::Version(version) = &self.head.form else {
+        let EntryKind::Version(version) = &self.head.form else {
             return None;
         };
         Some(version)

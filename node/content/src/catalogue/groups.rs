@@ -7,9 +7,9 @@ use dfnode_node::store::Store;
 use dfnode_source::hubs::{Place, is_hash};
 use dfnode_tracker::TaskId;
 
-use super::entry::{Entry, Form, Item, Witness, below};
+use super::entry::{Entry, EntryKind, Item, Provenance, below};
+use super::entry_store::EntryStore;
 use super::search::holder;
-use super::shelf::Shelf;
 use super::{Catalogue, images, marks};
 use crate::Target;
 use crate::target::{key_of_place, split_image};
@@ -97,7 +97,7 @@ fn is_within(key: &str, name: &str) -> bool {
 
 /// Whether an operator's commands rely on an entry from `witness`. Any user can run a hub, so an ordinary user's entry
 /// counts only if it is for the endpoint that the operator `meant`.
-pub(super) fn counts_for_operators(witness: &Witness, meant: Option<&str>) -> bool {
+pub(super) fn counts_for_operators(witness: &Provenance, meant: Option<&str>) -> bool {
     let operators = [0, rustix::process::getuid().as_raw()];
     witness.user.is_none_or(|user| operators.contains(&user))
         || meant.is_some() && witness.source.as_deref() == meant
@@ -215,7 +215,7 @@ impl Catalogue {
                     && (is_model || entry.version().is_some())
                 {
                     shelf.remove(&entry);
-                    let _ = marks::mark(shelf, entry.head.name, Form::Removed);
+                    let _ = marks::mark(shelf, entry.head.name, EntryKind::Removed);
                 }
             }
         })
@@ -241,7 +241,7 @@ impl Catalogue {
         self.with_disk(move |shelf, _| {
             let mut keys = BTreeSet::new();
             for entry in shelf.named(&key_of_place(&top)) {
-                if entry.head.form == Form::Asked
+                if entry.head.form == EntryKind::Asked
                     && entry.head.witness.source.as_ref() == Some(&top.endpoint)
                 {
                     keys.extend(entry.items().map(|item| entry.key_of(&item.path)));
@@ -255,7 +255,7 @@ impl Catalogue {
     }
 }
 
-fn groups(shelf: &Shelf, store: &Store, with_folders: bool) -> Vec<Group> {
+fn groups(shelf: &EntryStore, store: &Store, with_folders: bool) -> Vec<Group> {
     // The entries of each version and source, the newest first, and the tags and branches of each.
     let (mut versions, mut tags) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     let (mut newest, mut asked) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
@@ -369,7 +369,7 @@ fn audience<'a>(entries: impl Iterator<Item = &'a Entry>) -> Audience {
 
 /// Returns `None` if nothing of its own is cached. `whole` has the folders of which nothing is missing.
 fn group(
-    shelf: &Shelf,
+    shelf: &EntryStore,
     store: &Store,
     name: &str,
     entries: &[Entry],
@@ -426,7 +426,7 @@ fn group(
 fn was_fetched(entries: &[Entry]) -> bool {
     entries
         .iter()
-        .any(|it| matches!(it.head.form, Form::Asked | Form::Job))
+        .any(|it| matches!(it.head.form, EntryKind::Asked | EntryKind::Job))
 }
 
 fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeSet<String>) {
@@ -435,7 +435,7 @@ fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeS
     let (mut members, mut optional) = (BTreeMap::<_, Member>::new(), BTreeSet::new());
     let (mut is_listed, mut lacks_folder, mut packs) = (false, false, BTreeSet::new());
     for entry in entries {
-        if is_listed && !is_commit && entry.head.form != Form::Asked {
+        if is_listed && !is_commit && entry.head.form != EntryKind::Asked {
             continue;
         }
         let mut items = entry.items();

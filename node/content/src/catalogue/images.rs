@@ -18,13 +18,13 @@ use ring::digest::{SHA256, digest};
 use url::Url;
 
 use super::Catalogue;
-use super::entry::{Entry, Form, Head, Item, Witness};
-use super::marks::{self, OnlyLooking};
-use super::shelf::Shelf;
+use super::entry::{Entry, EntryKind, Head, Item, Provenance};
+use super::entry_store::EntryStore;
+use super::marks::{self, LookupOnly};
 use crate::image::ImageName;
 use crate::image::manifest::{listed, own_platform};
 use crate::registry::images::ImagePart;
-use crate::registry::question::MAX_MANIFEST_BYTES;
+use crate::registry::probe::MAX_MANIFEST_BYTES;
 use crate::registry::tasks_at;
 
 /// The limit on the manifests that are followed from one name.
@@ -50,7 +50,7 @@ impl Catalogue {
             return;
         };
         let digest = digest.to_owned();
-        let is_lookup = request.extensions().get::<OnlyLooking>().is_some();
+        let is_lookup = request.extensions().get::<LookupOnly>().is_some();
         self.write(move |shelf| {
             if let Some(bytes) = bytes.as_ref().filter(|_| is_lookup) {
                 return marks::put_lookup(shelf, &name, &digest, bytes);
@@ -202,7 +202,7 @@ pub(super) fn manifest_at(url: &str) -> Option<ImageName> {
 
 /// Enters a manifest from the cache.
 pub(super) fn adopt(
-    shelf: &Shelf,
+    shelf: &EntryStore,
     store: &Store,
     name: &ImageName,
     task: TaskId,
@@ -220,7 +220,7 @@ pub(super) fn adopt(
 }
 
 /// Those of `manifests` that none of the others lists.
-pub(super) fn roots(shelf: &Shelf, mut manifests: Vec<ImageName>) -> Vec<ImageName> {
+pub(super) fn roots(shelf: &EntryStore, mut manifests: Vec<ImageName>) -> Vec<ImageName> {
     let items = manifests.iter().filter_map(|name| listing(shelf, name));
     let listed: BTreeSet<_> = items
         .flat_map(|items| items.into_iter().skip(1))
@@ -231,12 +231,12 @@ pub(super) fn roots(shelf: &Shelf, mut manifests: Vec<ImageName>) -> Vec<ImageNa
 }
 
 /// Returns the head of an image's entry. An image's name includes its registry, so all callers share one witness.
-pub(super) fn head(name: String, form: Form) -> Head {
-    Head::new(name, form, &Witness::default())
+pub(super) fn head(name: String, form: EntryKind) -> Head {
+    Head::new(name, form, &Provenance::default())
 }
 
 pub(super) fn put_tag(
-    shelf: &Shelf,
+    shelf: &EntryStore,
     name: &ImageName,
     digest: &str,
     unix_ms: u64,
@@ -246,27 +246,27 @@ pub(super) fn put_tag(
     }
     marks::clear(shelf, name);
     shelf.put(
-        &head(name.to_string(), Form::Version(digest.to_owned())),
+        &head(name.to_string(), EntryKind::Version(digest.to_owned())),
         &[],
         false,
         unix_ms,
     )
 }
 
-fn put_public(shelf: &Shelf, name: &ImageName) -> io::Result<()> {
-    let mut head = head(name.repository(), Form::Asked);
+fn put_public(shelf: &EntryStore, name: &ImageName) -> io::Result<()> {
+    let mut head = head(name.repository(), EntryKind::Asked);
     head.witness.is_public = true;
     shelf.put(&head, &[], false, unix_millis())
 }
 
-pub(super) fn is_public(shelf: &Shelf, name: &ImageName) -> bool {
+pub(super) fn is_public(shelf: &EntryStore, name: &ImageName) -> bool {
     shelf
         .named(&name.repository())
         .iter()
         .any(|it| it.head.witness.is_public)
 }
 
-pub(super) fn put_manifest(shelf: &Shelf, name: &ImageName, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn put_manifest(shelf: &EntryStore, name: &ImageName, bytes: &[u8]) -> io::Result<()> {
     let own = listed(bytes, &[own_platform()]).unwrap_or_default();
     let mut items = vec![Item {
         path: name.reference().to_owned(),
@@ -291,7 +291,7 @@ pub(super) fn put_manifest(shelf: &Shelf, name: &ImageName, bytes: &[u8]) -> io:
         });
     }
     shelf.put(
-        &head(name.to_string(), Form::Listing),
+        &head(name.to_string(), EntryKind::Listing),
         &items,
         true,
         unix_millis(),
@@ -308,29 +308,33 @@ pub(super) fn tasks_of(name: &ImageName) -> Vec<TaskId> {
 }
 
 /// `name` with its digest, if that is known.
-pub(super) fn by_digest(shelf: &Shelf, name: &ImageName) -> Option<ImageName> {
+pub(super) fn by_digest(shelf: &EntryStore, name: &ImageName) -> Option<ImageName> {
     if name.digest().is_some() {
         return Some(name.clone());
     }
     let entries = shelf.named(&name.to_string());
-    if entries.iter().any(|it| it.head.form == Form::Removed) {
+    if entries.iter().any(|it| it.head.form == EntryKind::Removed) {
         return None;
     }
     Some(name.at(entries.iter().find_map(Entry::version)?))
 }
 
-pub(super) fn listing(shelf: &Shelf, name: &ImageName) -> Option<Vec<Item>> {
+pub(super) fn listing(shelf: &EntryStore, name: &ImageName) -> Option<Vec<Item>> {
     listing_of(shelf, name.to_string())
 }
 
-fn listing_of(shelf: &Shelf, key: String) -> Option<Vec<Item>> {
-    let mut items = shelf.get(&head(key, Form::Listing))?.items();
+fn listing_of(shelf: &EntryStore, key: String) -> Option<Vec<Item>> {
+    let mut items = shelf.get(&head(key, EntryKind::Listing))?.items();
     let all: Vec<_> = items.by_ref().collect();
     (items.is_whole && !all.is_empty()).then_some(all)
 }
 
 /// The known listings of a manifest and of those below it, each with whether it is for this host's platform.
-pub(super) fn manifests(shelf: &Shelf, repository: &str, digest: &str) -> Vec<(Vec<Item>, bool)> {
+pub(super) fn manifests(
+    shelf: &EntryStore,
+    repository: &str,
+    digest: &str,
+) -> Vec<(Vec<Item>, bool)> {
     let (mut pending, mut found) = (vec![(digest.to_owned(), true)], Vec::new());
     while let Some((digest, is_own)) = pending.pop().filter(|_| found.len() < MAX_MANIFESTS) {
         if let Some(items) = listing_of(shelf, format!("{repository}@{digest}")) {

@@ -7,9 +7,9 @@ use dfnode_node::get::Fetch;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Form, Head, Item, Witness, below};
+use super::entry::{EntryKind, Head, Item, Provenance, below};
+use super::entry_store::EntryStore;
 use super::listings::{put_branch, relative, source_of};
-use super::shelf::Shelf;
 use super::{Catalogue, images, marks};
 use crate::Target;
 use crate::target::{key_of_place, key_of_url};
@@ -154,13 +154,13 @@ impl Catalogue {
 }
 
 fn put_job(
-    shelf: &Shelf,
+    shelf: &EntryStore,
     target: &Target,
     resolved: &Resolved,
     files: &KeyedFiles,
     unix_ms: u64,
 ) -> io::Result<()> {
-    let witness = Witness {
+    let witness = Provenance {
         source: Some(resolved.source.clone()),
         user: None,
         is_public: resolved.is_public,
@@ -184,7 +184,7 @@ fn put_job(
         if let Some(file) = files.at_or_below(&listed).find(|it| it.0 == listed) {
             let top = key_of_place(&place.at(&place.revision, ""));
             return shelf.add(
-                &Head::new(top, Form::Asked, &witness),
+                &Head::new(top, EntryKind::Asked, &witness),
                 item(&target.family(), file),
             );
         }
@@ -197,7 +197,7 @@ fn put_job(
         return Ok(());
     }
     shelf.put_each(
-        &Head::new(name, Form::Job, &witness),
+        &Head::new(name, EntryKind::Job, &witness),
         items,
         !resolved.is_filtered,
         unix_ms,

@@ -12,8 +12,8 @@ use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
 use url::Url;
 
-use super::entry::{Entry, Form, Head, Item, Witness, below};
-use super::shelf::Shelf;
+use super::entry::{Entry, EntryKind, Head, Item, Provenance, below};
+use super::entry_store::EntryStore;
 use super::{Catalogue, marks};
 use crate::target::{key_of_place, key_of_url};
 use crate::{Target, moved};
@@ -26,7 +26,7 @@ impl Observer for Catalogue {
         cursor: Option<String>,
         page: &'a Page,
     ) -> BoxFuture<'a, ()> {
-        Box::pin(self.saw_page(Form::Listing, user, request, cursor, page))
+        Box::pin(self.saw_page(EntryKind::Listing, user, request, cursor, page))
     }
 
     fn pinned(&self, user: Option<u32>, revision: String, mut request: Fetch) -> BoxFuture<'_, ()> {
@@ -35,7 +35,7 @@ impl Observer for Catalogue {
                 return;
             };
             let top = key_of_place(&place.at(&place.revision, ""));
-            let head = Head::new(top, Form::Asked, &witness(user, &request));
+            let head = Head::new(top, EntryKind::Asked, &witness(user, &request));
             self.local.localise(&mut request).await;
             let item = Item {
                 path: relative(&head.name, key_of_place(&place)),
@@ -60,7 +60,8 @@ impl Catalogue {
     /// Remembers the paths of all files that a hub has named to a client of the proxy.
     #[dfnode_base::compiled_once]
     pub async fn saw_paths(&self, request: Fetch, page: &Page) {
-        self.saw_page(Form::Paths, None, request, None, page).await;
+        self.saw_page(EntryKind::Paths, None, request, None, page)
+            .await;
     }
 
     /// The tasks that may hold what a prepared `request` names.
@@ -79,7 +80,7 @@ impl Catalogue {
         let listed = listing.await;
         let mark = before.iter().find(|it| marks::is_mark(it));
         if before.is_empty() || mark.is_some() {
-            let form = mark.map_or(Form::LookedUp, |it| it.head.form.clone());
+            let form = mark.map_or(EntryKind::LookedUp, |it| it.head.form.clone());
             self.write(
                 move |shelf| match shelf.named(&name).iter().find_map(Entry::version) {
                     Some(_) => marks::mark(shelf, name, form),
@@ -93,7 +94,7 @@ impl Catalogue {
 
     async fn saw_page(
         &self,
-        form: Form,
+        form: EntryKind,
         user: Option<u32>,
         mut request: Fetch,
         cursor: Option<String>,
@@ -156,10 +157,10 @@ impl Catalogue {
 
 /// Notes that `branch` stood for the revision of `place`.
 pub(super) fn put_branch(
-    shelf: &Shelf,
+    shelf: &EntryStore,
     place: &Place,
     branch: &str,
-    witness: &Witness,
+    witness: &Provenance,
     unix_ms: u64,
 ) -> io::Result<()> {
     for revision in [branch, &place.revision] {
@@ -170,7 +171,7 @@ pub(super) fn put_branch(
     }
     let (name, form) = (
         key_of_place(&place.at(branch, "")),
-        Form::Version(place.revision.clone()),
+        EntryKind::Version(place.revision.clone()),
     );
     shelf.put(&Head::new(name, form, witness), &[], false, unix_ms)
 }
@@ -231,13 +232,13 @@ pub(super) fn source_of(url: &Url) -> String {
         .unwrap_or_default()
 }
 
-fn witness(user: Option<u32>, request: &Fetch) -> Witness {
+fn witness(user: Option<u32>, request: &Fetch) -> Provenance {
     let mut by_url = request.clone();
     by_url.content = None;
     // A web server may show each login its own files.
     let is_plain = task_of(&by_url, None) == task_of(&Fetch::new(request.url.clone()), None)
         && (request.url.query().is_none() && !request.has_credentials() || !is_web(&request.url));
-    Witness {
+    Provenance {
         source: is_plain.then(|| source_of(&request.url)),
         user,
         is_public: !request.has_credentials(),

@@ -9,49 +9,52 @@ use std::io;
 
 use dfnode_base::ambient::unix_millis;
 
-use super::entry::{Entry, Form};
+use super::entry::{Entry, EntryKind};
+use super::entry_store::EntryStore;
 use super::images::{by_digest, head, listing, manifests, put_manifest, put_tag};
-use super::shelf::Shelf;
 use crate::image::ImageName;
 use crate::target::split_image;
 
 /// The extension of a request for a manifest whose image is not being fetched.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct OnlyLooking;
+pub(crate) struct LookupOnly;
 
 pub(super) const fn is_mark(entry: &Entry) -> bool {
-    matches!(entry.head.form, Form::Removed | Form::LookedUp)
+    matches!(entry.head.form, EntryKind::Removed | EntryKind::LookedUp)
 }
 
-pub(super) fn is_marked(shelf: &Shelf, name: &str) -> bool {
+pub(super) fn is_marked(shelf: &EntryStore, name: &str) -> bool {
     shelf.named(name).iter().any(is_mark)
 }
 
 /// Whether `name` has been removed after `unix_ms`.
-pub(super) fn is_removed_since(shelf: &Shelf, name: String, unix_ms: u64) -> bool {
+pub(super) fn is_removed_since(shelf: &EntryStore, name: String, unix_ms: u64) -> bool {
     shelf
-        .get(&head(name, Form::Removed))
+        .get(&head(name, EntryKind::Removed))
         .is_some_and(|it| it.unix_ms >= unix_ms)
 }
 
 /// Clears the marks of a model's branch or commit.
-pub(super) fn clear_revision(shelf: &Shelf, name: &str) {
-    for form in [Form::Removed, Form::LookedUp] {
+pub(super) fn clear_revision(shelf: &EntryStore, name: &str) {
+    for form in [EntryKind::Removed, EntryKind::LookedUp] {
         if let Some(entry) = shelf.get(&head(name.to_owned(), form)) {
             shelf.remove(&entry);
         }
     }
 }
 
-pub(super) fn mark(shelf: &Shelf, name: String, form: Form) -> io::Result<()> {
+pub(super) fn mark(shelf: &EntryStore, name: String, form: EntryKind) -> io::Result<()> {
     shelf.put(&head(name, form), &[], false, unix_millis())
 }
 
 /// A marked tag loses its digest too, so that an older job can give it another.
-pub(super) fn clear(shelf: &Shelf, name: &ImageName) {
+pub(super) fn clear(shelf: &EntryStore, name: &ImageName) {
     let entries = shelf.named(&name.to_string());
     if entries.iter().any(is_mark) {
-        for entry in entries.iter().filter(|it| it.head.form != Form::Listing) {
+        for entry in entries
+            .iter()
+            .filter(|it| it.head.form != EntryKind::Listing)
+        {
             shelf.remove(entry);
         }
     }
@@ -59,25 +62,25 @@ pub(super) fn clear(shelf: &Shelf, name: &ImageName) {
 
 /// Enters what a lookup has found, without changing a name that is wanted.
 pub(super) fn put_lookup(
-    shelf: &Shelf,
+    shelf: &EntryStore,
     name: &ImageName,
     digest: &str,
     bytes: &[u8],
 ) -> io::Result<()> {
     let exact = name.at(digest);
     if listing(shelf, &exact).is_none() {
-        mark(shelf, exact.to_string(), Form::LookedUp)?;
+        mark(shelf, exact.to_string(), EntryKind::LookedUp)?;
         put_manifest(shelf, &exact, bytes)?;
     }
     if by_digest(shelf, name).is_none() {
         put_tag(shelf, name, digest, unix_millis())?;
-        mark(shelf, name.to_string(), Form::LookedUp)?;
+        mark(shelf, name.to_string(), EntryKind::LookedUp)?;
     }
     Ok(())
 }
 
 /// Marks a tag, or all tags of a digest. The manifests go with their last tag.
-pub(super) fn put_removal(shelf: &Shelf, name: &ImageName) -> io::Result<()> {
+pub(super) fn put_removal(shelf: &EntryStore, name: &ImageName) -> io::Result<()> {
     let Some(exact) = by_digest(shelf, name) else {
         return Ok(());
     };
@@ -93,12 +96,16 @@ pub(super) fn put_removal(shelf: &Shelf, name: &ImageName) -> io::Result<()> {
         if is_tag && tag.head.name != key {
             is_kept |= !is_marked(shelf, &tag.head.name);
         } else {
-            mark(shelf, tag.head.name, Form::Removed)?;
+            mark(shelf, tag.head.name, EntryKind::Removed)?;
         }
     }
     if !is_kept {
         for (items, _) in manifests(shelf, &repository, exact.reference()) {
-            mark(shelf, name.at(&items[0].path).to_string(), Form::Removed)?;
+            mark(
+                shelf,
+                name.at(&items[0].path).to_string(),
+                EntryKind::Removed,
+            )?;
         }
     }
     Ok(())

@@ -40,6 +40,7 @@
 //! The name of an image contains its registry, so images have only one witness.
 
 mod entry;
+mod entry_store;
 mod groups;
 mod images;
 mod jobs;
@@ -49,7 +50,6 @@ pub mod notes;
 mod presence;
 pub(crate) mod rule;
 mod search;
-mod shelf;
 #[cfg(test)]
 mod tests;
 
@@ -65,12 +65,12 @@ use dfnode_node::store::Store;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
+use self::entry_store::EntryStore;
 pub use self::groups::{Group, Member};
 pub use self::jobs::{JobFile, JobFiles, Resolved};
-pub(crate) use self::marks::OnlyLooking;
+pub(crate) use self::marks::LookupOnly;
 pub use self::presence::look_for;
 pub use self::search::Presence;
-use self::shelf::Shelf;
 use crate::registry::pending::PendingNotes;
 use crate::upstream::{KeyedLocks, Recent};
 
@@ -83,7 +83,7 @@ const RENEWAL: Duration = Duration::from_mins(1);
 
 /// The version of a name that this host has numbered last.
 #[derive(Debug, Clone)]
-struct Sighting {
+struct LastVersion {
     version: String,
     /// When the source was asked.
     asked: Instant,
@@ -95,12 +95,12 @@ struct Sighting {
 #[derive(Debug)]
 pub struct Catalogue {
     local: Local,
-    shelf: Arc<Shelf>,
+    shelf: Arc<EntryStore>,
     /// The repositories that were lately entered as public.
     public: Recent<String>,
     /// The proxy's listeners, `get` and jobs take turns to number the versions of a name.
     numbering: KeyedLocks<[u8; 32]>,
-    sightings: Recent<[u8; 32], Sighting>,
+    sightings: Recent<[u8; 32], LastVersion>,
     /// The notes of images that the proxy and jobs have yet to write.
     pub(crate) pending: PendingNotes,
 }
@@ -109,7 +109,7 @@ impl Catalogue {
     /// The catalogue of `node`. From the first call on, it follows the node's listings and downloads.
     pub fn of(node: &Handle) -> Arc<Self> {
         let observer: Arc<dyn Any + Send + Sync> = node.hooks().observer(|local| {
-            let shelf = Arc::new(Shelf::new(local.data().join(FOLDER)));
+            let shelf = Arc::new(EntryStore::new(local.data().join(FOLDER)));
             Arc::new(Self {
                 local,
                 shelf,
@@ -125,7 +125,7 @@ impl Catalogue {
     /// Runs blocking `work`. Returns the default value if the node is stopping.
     async fn with_disk<T: Default + Send + 'static>(
         &self,
-        work: impl FnOnce(&Shelf, &Store) -> T + Send + 'static,
+        work: impl FnOnce(&EntryStore, &Store) -> T + Send + 'static,
     ) -> T {
         let (disk, local) = (Arc::clone(&self.shelf), self.local.clone());
         let done = spawn_blocking(move || local.store().map(|store| work(&disk, &store)));
@@ -133,7 +133,7 @@ impl Catalogue {
     }
 
     /// No download fails because its name cannot be written.
-    async fn write(&self, work: impl FnOnce(&Shelf) -> io::Result<()> + Send + 'static) {
+    async fn write(&self, work: impl FnOnce(&EntryStore) -> io::Result<()> + Send + 'static) {
         let writing = async {
             let turn = self.shelf.turn().await;
             let disk = Arc::clone(&self.shelf);

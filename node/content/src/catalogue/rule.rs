@@ -141,7 +141,7 @@ impl Choice {
 
 /// What the cluster has of some paths of one version. A path that the version is known not to have is in neither set.
 #[derive(Debug, Default)]
-pub(crate) struct Stock {
+pub(crate) struct Availability {
     pub(crate) available: BTreeSet<String>,
     pub(crate) lacking: BTreeSet<String>,
     /// The length of the available files.
@@ -152,14 +152,14 @@ pub(crate) struct Stock {
 
 /// How many files each version lacks for a caller that does not say what it wants. It is taken to want what was enough
 /// before: the files that the cluster has of the pinned version, or else of the fullest.
-pub(crate) fn lacking_of_usual(latest_first: &[Stock]) -> Vec<usize> {
-    let rank = |it: &&Stock| (!it.pinned.is_empty(), it.lacking.is_empty(), it.bytes);
+pub(crate) fn lacking_of_usual(latest_first: &[Availability]) -> Vec<usize> {
+    let rank = |it: &&Availability| (!it.pinned.is_empty(), it.lacking.is_empty(), it.bytes);
     let Some(usual) = latest_first.iter().max_by_key(rank) else {
         return Vec::new();
     };
     let enough = &usual.available | &usual.pinned;
     let unwanted = &usual.lacking - &enough;
-    let lacking = |stock: &Stock| {
+    let lacking = |stock: &Availability| {
         // New files are wanted too if all files were, or if they may have taken the place of wanted ones.
         if std::ptr::eq(stock, usual) || !unwanted.is_empty() && enough.is_subset(&stock.available)
         {

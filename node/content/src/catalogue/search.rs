@@ -8,8 +8,8 @@ use dfnode_node::store::{Located, Store};
 use dfnode_source::hubs::is_hash;
 use dfnode_tracker::TaskId;
 
-use super::entry::{Entry, Form, Item, Witness, below};
-use super::shelf::Shelf;
+use super::entry::{Entry, EntryKind, Item, Provenance, below};
+use super::entry_store::EntryStore;
 use crate::Target;
 use crate::target::{key_of_place, key_of_url};
 
@@ -48,7 +48,7 @@ pub(super) struct Asker {
 
 impl Asker {
     /// Another user's entry counts only for the same source, because any user can run a server of its own.
-    pub(super) fn believes(&self, witness: &Witness) -> bool {
+    pub(super) fn believes(&self, witness: &Provenance) -> bool {
         let is_trusted = witness
             .user
             .is_none_or(|user| user == self.user || user == 0);
@@ -60,7 +60,7 @@ impl Asker {
     }
 
     /// The entries of `key` and of the folders above it, the newest first.
-    fn around(&self, disk: &Shelf, key: &str, is_commit: bool) -> Vec<Entry> {
+    fn around(&self, disk: &EntryStore, key: &str, is_commit: bool) -> Vec<Entry> {
         let slashes = key.match_indices('/').skip(2).take(MAX_ANCESTORS);
         let names = slashes.flat_map(|(at, _)| [&key[..at], &key[..=at]]);
         let mut entries: Vec<_> = names.flat_map(|name| disk.named(name)).collect();
@@ -73,7 +73,7 @@ impl Asker {
     /// Also returns the tasks that hold the files.
     pub(super) fn look(
         &self,
-        disk: &Shelf,
+        disk: &EntryStore,
         store: &Store,
         target: &Target,
     ) -> (Presence, Vec<TaskId>) {
@@ -95,7 +95,7 @@ impl Asker {
 
     fn pass(
         &self,
-        disk: &Shelf,
+        disk: &EntryStore,
         store: &Store,
         target: &Target,
         lacking: &[TaskId],
@@ -185,7 +185,7 @@ impl Search<'_> {
                 let mut held = BTreeMap::new();
                 for entry in entries
                     .iter()
-                    .filter(|it| is_commit || it.head.form == Form::Asked)
+                    .filter(|it| is_commit || it.head.form == EntryKind::Asked)
                 {
                     let items = entry.items();
                     held.extend(items.filter_map(|it| {
@@ -194,7 +194,7 @@ impl Search<'_> {
                 }
                 held
             });
-        for entry in entries.iter().filter(|it| it.head.form != Form::Asked) {
+        for entry in entries.iter().filter(|it| it.head.form != EntryKind::Asked) {
             let (start, mut items) = (
                 below(&entry.head.name, key).unwrap_or_default(),
                 entry.items(),

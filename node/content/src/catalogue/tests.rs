@@ -7,19 +7,19 @@ use dfnode_node::ops::Principal;
 use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
-use super::entry::{Form, Head, Item, Witness};
+use super::entry::{EntryKind, Head, Item, Provenance};
+use super::entry_store::EntryStore;
 use super::groups::counts_for_operators;
 use super::search::Asker;
-use super::shelf::Shelf;
 
-fn shelf() -> (TempDir, Shelf) {
+fn shelf() -> (TempDir, EntryStore) {
     let folder = tempfile::tempdir().unwrap();
-    let shelf = Shelf::new(folder.path().join("catalogue"));
+    let shelf = EntryStore::new(folder.path().join("catalogue"));
     (folder, shelf)
 }
 
-fn head(name: &str, form: Form) -> Head {
-    Head::new(name.to_owned(), form, &Witness::default())
+fn head(name: &str, form: EntryKind) -> Head {
+    Head::new(name.to_owned(), form, &Provenance::default())
 }
 
 fn item(path: &str) -> Item {
@@ -32,7 +32,7 @@ fn item(path: &str) -> Item {
     }
 }
 
-fn whole(shelf: &Shelf, name: &str) -> Option<Vec<Item>> {
+fn whole(shelf: &EntryStore, name: &str) -> Option<Vec<Item>> {
     let mut items = shelf.named(name).first()?.items();
     let all = items.by_ref().collect();
     items.is_whole.then_some(all)
@@ -42,7 +42,7 @@ fn whole(shelf: &Shelf, name: &str) -> Option<Vec<Item>> {
 fn only_all_stored_bytes_make_a_listing() {
     let (_folder, shelf) = shelf();
     shelf
-        .put(&head("n", Form::Listing), &[item("a")], true, 1000)
+        .put(&head("n", EntryKind::Listing), &[item("a")], true, 1000)
         .unwrap();
     let line =
         br#"{"name":"n","form":"listing","witness":{"source":null,"user":null,"is_public":false}}"#;
@@ -68,7 +68,7 @@ fn a_listing_cannot_skip_a_page() {
     let (_folder, shelf) = shelf();
     let page = |path, cursor, next| {
         shelf
-            .put_page(&head("n", Form::Listing), &[item(path)], cursor, next)
+            .put_page(&head("n", EntryKind::Listing), &[item(path)], cursor, next)
             .unwrap();
     };
     page("a", None, Some("2"));
@@ -85,7 +85,7 @@ fn an_old_job_moves_no_tag_back() {
     for (version, unix_ms) in [("first", 1000), ("pulled", 3000), ("job", 2000)] {
         shelf
             .put(
-                &head("n", Form::Version(version.to_owned())),
+                &head("n", EntryKind::Version(version.to_owned())),
                 &[],
                 false,
                 unix_ms,
@@ -103,7 +103,7 @@ fn the_oldest_entries_make_room() {
     for number in 0..40 {
         shelf
             .put(
-                &head(&number.to_string(), Form::Listing),
+                &head(&number.to_string(), EntryKind::Listing),
                 &[],
                 true,
                 number * 1000,
@@ -118,7 +118,7 @@ fn the_oldest_entries_make_room() {
 fn repeated_requests_do_not_grow_an_entry() {
     let (_folder, shelf) = shelf();
     for path in ["once"].into_iter().chain(["often"; 300]) {
-        shelf.add(&head("n", Form::Asked), item(path)).unwrap();
+        shelf.add(&head("n", EntryKind::Asked), item(path)).unwrap();
     }
     let items: Vec<_> = shelf.named("n")[0].items().collect();
     assert!(items.len() < 60 && items.contains(&item("once")));
@@ -142,7 +142,7 @@ fn no_user_defines_a_name_for_another() {
             names_source,
             since: 0,
         };
-        let witness = Witness {
+        let witness = Provenance {
             source: source.map(str::to_owned),
             user,
             is_public,
@@ -161,7 +161,7 @@ fn a_users_hub_widens_no_block() {
         (Some("own"), Some(0), true),
         (Some("own"), None, true),
     ] {
-        let witness = Witness {
+        let witness = Provenance {
             source: source.map(str::to_owned),
             user,
             is_public: true,

@@ -23,15 +23,15 @@ pub struct Part {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Manifest {
-    config: Option<Listed>,
+    config: Option<Descriptor>,
     #[serde(deserialize_with = "list_or_null")]
-    layers: Vec<Listed>,
+    layers: Vec<Descriptor>,
     #[serde(deserialize_with = "list_or_null")]
-    manifests: Vec<Listed>,
+    manifests: Vec<Descriptor>,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct Descriptor {
     digest: String,
     size: Option<u64>,
     platform: Option<Platform>,
@@ -57,7 +57,7 @@ impl Manifest {
         self.all().map(|it| it.digest.as_str())
     }
 
-    fn all(&self) -> impl Iterator<Item = &Listed> {
+    fn all(&self) -> impl Iterator<Item = &Descriptor> {
         let blobs = self.config.iter().chain(&self.layers);
         blobs.chain(&self.manifests)
     }
@@ -90,7 +90,10 @@ pub(crate) fn is_own_platform(platform: &str) -> bool {
 }
 
 /// Keeps the manifests that suit one of `platforms` best, and those that name no platform.
-fn for_platforms(mut manifests: Vec<Listed>, platforms: &[String]) -> Result<Vec<Listed>, String> {
+fn for_platforms(
+    mut manifests: Vec<Descriptor>,
+    platforms: &[String],
+) -> Result<Vec<Descriptor>, String> {
     let built: Vec<_> = manifests
         .iter()
         .filter_map(|it| it.platform.as_ref())
@@ -143,7 +146,7 @@ pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
         .into_iter()
         .map(|it| (it, true))
         .chain(blobs.map(|it| (it, false)));
-    let part = |(listed, is_manifest): (Listed, bool)| match listed.digest.parse() {
+    let part = |(listed, is_manifest): (Descriptor, bool)| match listed.digest.parse() {
         Ok(digest @ Digest::Sha256(_)) => Ok(Part {
             digest,
             length: listed.size.unwrap_or_default(),

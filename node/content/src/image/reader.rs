@@ -21,13 +21,12 @@ use url::Url;
 use super::login::{Authorization, RegistryLogin, failed, refusal};
 use super::manifest::{Part, by_platform, listed, listed_manifests, own_platform};
 use super::name::ImageName;
-use crate::catalogue::OnlyLooking;
+use crate::catalogue::LookupOnly;
 use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, Verdict};
 use crate::registry::outage::Unconfirmed;
-use crate::registry::question;
-use crate::registry::witness::{self, AnonymousToken};
-use crate::registry::{Base, ContentPath, Registries, for_job, manifest, tag};
+use crate::registry::recording::{self, AnonymousToken};
+use crate::registry::{Base, ContentPath, Registries, for_job, manifest, probe, tag};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
 
@@ -158,7 +157,7 @@ impl ImageReader {
             let request = self.get(&target).await?;
             let answer = self.send(&request).await?;
             if answer.status() == StatusCode::OK {
-                let read = question::manifest_in(answer).await;
+                let read = probe::manifest_in(answer).await;
                 let (content, bytes) = read.ok_or_else(|| failed(UNREADABLE))?;
                 let mut all =
                     listed_manifests(&bytes).ok_or_else(|| failed("that is no manifest"))?;
@@ -238,7 +237,7 @@ impl ImageReader {
                     continue;
                 }
                 Verdict::Denied(_) | Verdict::Failed(_) | Verdict::Unclear => {
-                    let answer = self.send(&question::about(&request, path)).await?;
+                    let answer = self.send(&probe::about(&request, path)).await?;
                     // An empty layer has no first byte.
                     let is_empty =
                         part.length == 0 && answer.status() == StatusCode::RANGE_NOT_SATISFIABLE;
@@ -282,7 +281,7 @@ impl ImageReader {
                 self.log_in(&request, answer, &mut has_logged_in).await?;
                 continue;
             }
-            let read = question::manifest_in(answer).await;
+            let read = probe::manifest_in(answer).await;
             let (content, bytes) = read.ok_or_else(|| failed(UNREADABLE))?;
             // A page for logins has status 200 too.
             let is_meant = path.is_tag() || content.digest == reference;
@@ -315,7 +314,7 @@ impl ImageReader {
             request = request.extension(AnonymousToken);
         }
         if self.is_lookup {
-            request = request.extension(OnlyLooking);
+            request = request.extension(LookupOnly);
         }
         request.body(()).map_err(failed)
     }
@@ -367,7 +366,7 @@ impl ImageReader {
         if current.value.as_ref() == request.headers().get(AUTHORIZATION) {
             let answered = self.answer(head.headers).await;
             if matches!(answered, Err(GetError::SourceRefused { .. })) {
-                witness::saw(&self.registries, &self.name.origin, request, None);
+                recording::saw(&self.registries, &self.name.origin, request, None);
             }
             *current = answered?;
         }

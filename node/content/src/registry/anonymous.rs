@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use url::{Position, Url};
 
 use super::ContentPath;
-use super::patience::HasAlternative;
+use super::timeouts::HasAlternative;
 use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::authorization_cache::Key;
-use super::outage::{Asked, HasAlternative, WasAuthorized};
-use super::patience::Came;
-use super::question::Answered;
-use super::{ContentPath, Registries, question, witness};
+use super::outage::{HasAlternative, Responder, WasAuthorized};
+use super::probe::ProbeResponse;
+use super::timeouts::ArrivalTime;
+use super::{ContentPath, Registries, probe, recording};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, url_of};
 
@@ -60,8 +60,8 @@ pub async fn check(
     if let Some(length) = registries.authorizations.fresh(key, max_age) {
         return Verdict::Allowed { length };
     }
-    let deadline = question::busy_deadline();
-    let came = Came(Instant::now());
+    let deadline = probe::busy_deadline();
+    let came = ArrivalTime(Instant::now());
     let turn = registries.authorizing.enter(key);
     let _turn = timeout(registries.client.config.turn_timeout, turn).await;
     if let Some(length) = registries
@@ -73,7 +73,7 @@ pub async fn check(
     registries.client.report(Event::AuthorizationCheck);
     let known = registries.authorizations.known(key);
     let insists = known.is_none() && request.extensions().get::<HasAlternative>().is_none();
-    let question = question::about(request, path);
+    let question = probe::about(request, path);
     let mut marked = request.clone();
     marked.extensions_mut().get_or_insert(came);
     if known.is_some() {
@@ -81,10 +81,10 @@ pub async fn check(
     }
     let deadline = insists.then_some(deadline);
     let send = || send(&registries.client, origin, (&question, path), claim);
-    let asking = question::ask(registries, origin, &marked, deadline, send);
+    let asking = probe::ask(registries, origin, &marked, deadline, send);
     let answered = match Box::pin(asking).await {
-        Asked::Registry(answered) => *answered,
-        Asked::Notes(content) => {
+        Responder::Registry(answered) => *answered,
+        Responder::Notes(content) => {
             return Verdict::Noted {
                 length: content.length,
             };
@@ -95,12 +95,12 @@ pub async fn check(
             Verdict::Allowed { length }
         }
         (Ok(last), _) => {
-            let Some(content) = question::granted(&last.answer, path) else {
+            let Some(content) = probe::granted(&last.answer, path) else {
                 return refuse(registries, key, last);
             };
             let length = content.length;
             registries.authorizations.add(key, length);
-            witness::saw(registries, origin, request, Some(content));
+            recording::saw(registries, origin, request, Some(content));
             let held = held(last.answer.status(), last.answer.headers());
             let has_one_byte = length > 1 && matches!(held, Held::Part { last: 0, .. });
             match claim.filter(|_| !has_one_byte) {
@@ -125,13 +125,13 @@ async fn send(
     origin: &Origin,
     (question, path): (&Request<()>, ContentPath<'_>),
     claim: Option<&Claim>,
-) -> Answered {
+) -> ProbeResponse {
     if let Some(claim) = claim.filter(|it| !it.has_ended()) {
         let mut first_read = copy(question);
         set(first_read.headers_mut(), RANGE, claim.range());
         let answered = redirect::follow(client, origin, first_read, true).await;
         let is_conclusive = match &answered {
-            Ok(last) if question::granted(&last.answer, path).is_some() => return answered,
+            Ok(last) if probe::granted(&last.answer, path).is_some() => return answered,
             Ok(last) => {
                 holds_for_any_range(&last.answer)
                     || last.leads_to_outage

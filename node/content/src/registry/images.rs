@@ -56,7 +56,7 @@ pub struct Content {
 pub(crate) struct Record {
     /// `None` if the note only withdraws a public one.
     pub(crate) content: Option<Content>,
-    /// The [repository](Place::repository) that gave it without a login.
+    /// The [repository](NoteKey::repository) that gave it without a login.
     pub(crate) public_in: Option<String>,
     /// Whether the registry has said if this is public. Releases up to 0.5.0 let a manifest's answer stand for its parts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -75,7 +75,7 @@ impl Record {
 
 /// Where a request's note is found.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct NoteKey {
     /// It covers all that makes an [authority](ContentPath::content). A digest has one note for all repositories,
     /// because an engine asks only once for a layer that images have in common.
     pub(crate) name: String,
@@ -83,7 +83,7 @@ pub(crate) struct Place {
     pub(crate) repository: String,
 }
 
-impl Place {
+impl NoteKey {
     /// Returns `None` if the query has more than containerd's `ns`, because it may be a login.
     pub(crate) fn of(request: &Request<()>, path: ContentPath<'_>) -> Option<Self> {
         let (query, headers) = (request.uri().query().unwrap_or_default(), request.headers());
@@ -110,7 +110,7 @@ impl Place {
 /// The name of the note of `path`, for a client that accepts this type.
 pub(super) fn note_name(path: &str, accepted: &str) -> Option<String> {
     let request = Request::get(path).header(ACCEPT, accepted).body(()).ok()?;
-    Some(Place::of(&request, ContentPath::of(path)?)?.name)
+    Some(NoteKey::of(&request, ContentPath::of(path)?)?.name)
 }
 
 pub(super) fn repository_hash(prefix: &str, query: &str, repository: &str) -> String {
@@ -142,7 +142,7 @@ pub(super) fn host_of(origin: &Origin) -> String {
     host.strip_suffix(":443").unwrap_or(&host).to_owned()
 }
 
-/// The name of the note that says that a [repository](Place::repository) wants a login.
+/// The name of the note that says that a [repository](NoteKey::repository) wants a login.
 pub(crate) fn closed_note(repository: &str) -> String {
     format!("closed {repository}")
 }
@@ -155,8 +155,8 @@ pub(crate) fn for_all_note(name: &str) -> String {
 
 /// A registry's response to a client.
 #[derive(Clone)]
-pub(crate) struct Sighting {
-    pub(crate) place: Place,
+pub(crate) struct ObservedResponse {
+    pub(crate) place: NoteKey,
     /// The client's request, without its login.
     pub(crate) request: Request<()>,
     pub(crate) had_login: bool,
@@ -173,7 +173,7 @@ pub(crate) struct Sighting {
     pub(crate) pending_note: Option<Arc<Count>>,
 }
 
-impl Sighting {
+impl ObservedResponse {
     /// Only such a refusal shows by itself that content is not public.
     pub(crate) const fn is_anonymous_denial(&self) -> bool {
         self.is_denied && !self.had_login
@@ -197,7 +197,7 @@ fn part(origin: &Origin, path: ContentPath<'_>, digest: &str) -> Part {
 /// A client's short-lived knowledge of images. The lasting part is in the node's notes.
 pub struct Images {
     /// A registry is listed while a task notes its sightings.
-    waiting: Mutex<BTreeMap<Origin, Vec<Sighting>>>,
+    waiting: Mutex<BTreeMap<Origin, Vec<ObservedResponse>>>,
     /// Signals that a refusal has joined a queue.
     refused: Notify,
     roots: Recent<Part, Root>,
@@ -222,7 +222,7 @@ impl Images {
     }
 
     /// Queues a sighting. Returns whether the caller must start to [`take`](Self::take) the registry's.
-    pub(crate) fn add(&self, origin: &Origin, sighting: Sighting) -> bool {
+    pub(crate) fn add(&self, origin: &Origin, sighting: ObservedResponse) -> bool {
         let mut waiting = self.waiting.lock();
         let total: usize = waiting.values().map(Vec::len).sum();
         if let Some(queue) = waiting.get_mut(origin) {
@@ -238,14 +238,18 @@ impl Images {
         waiting.len() < MAX_WAITING && waiting.insert(origin.clone(), vec![sighting]).is_none()
     }
 
-    fn has_refusal(&self, origin: &Origin, is_meant: fn(&Sighting) -> bool) -> bool {
+    fn has_refusal(&self, origin: &Origin, is_meant: fn(&ObservedResponse) -> bool) -> bool {
         let waiting = self.waiting.lock();
         let queue = waiting.get(origin);
         queue.is_some_and(|queue| queue.iter().any(|it| it.given.is_none() && is_meant(it)))
     }
 
     /// Waits until a refusal that `is_meant` is among a registry's sightings.
-    pub(crate) async fn wait_for_refusal(&self, origin: &Origin, is_meant: fn(&Sighting) -> bool) {
+    pub(crate) async fn wait_for_refusal(
+        &self,
+        origin: &Origin,
+        is_meant: fn(&ObservedResponse) -> bool,
+    ) {
         loop {
             let refused = self.refused.notified();
             if self.has_refusal(origin, is_meant) {
@@ -256,7 +260,7 @@ impl Images {
     }
 
     /// Takes a registry's sightings. After `None` the caller must stop.
-    pub(crate) fn take(&self, origin: &Origin) -> Option<Vec<Sighting>> {
+    pub(crate) fn take(&self, origin: &Origin) -> Option<Vec<ObservedResponse>> {
         let mut waiting = self.waiting.lock();
         let taken = std::mem::take(waiting.get_mut(origin)?);
         if taken.is_empty() {
@@ -373,8 +377,8 @@ mod tests {
             for _ in 0..=kept {
                 let request = Request::get("/v2/a/manifests/1").body(()).unwrap();
                 let path = ContentPath::of(request.uri().path()).unwrap();
-                let sighting = Sighting {
-                    place: Place::of(&request, path).unwrap(),
+                let sighting = ObservedResponse {
+                    place: NoteKey::of(&request, path).unwrap(),
                     request,
                     had_login: false,
                     is_for_all: false,
@@ -405,7 +409,7 @@ mod tests {
                 .body(())
                 .unwrap();
             let path = ContentPath::of(request.uri().path()).unwrap();
-            Place::of(&request, path).map(|place| place.name)
+            NoteKey::of(&request, path).map(|place| place.name)
         };
         let blob = format!("blobs/sha256:{}", "0".repeat(64));
         let usual = name(&format!("/v2/a/{blob}"), "accept");

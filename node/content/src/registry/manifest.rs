@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::images::Content;
-use super::outage::{self, Asked, HasAlternative};
-use super::{ContentPath, Registries, question, witness};
+use super::outage::{self, HasAlternative, Responder};
+use super::{ContentPath, Registries, probe, recording};
 use crate::catalogue::Catalogue;
 use crate::image::manifest::Manifest;
 use crate::upstream::credential::for_source;
@@ -54,16 +54,16 @@ pub async fn fetch(
     path: ContentPath<'_>,
 ) -> Result<Response<Bytes>, ManifestError> {
     let mut url = url_of(origin, request).ok_or(ManifestError::AmbiguousPath)?;
-    let question = question::about(request, path);
+    let question = probe::about(request, path);
     registries.client.report(Event::AuthorizationCheck);
     let insists = request.extensions().get::<HasAlternative>().is_none();
-    let deadline = insists.then(question::busy_deadline);
+    let deadline = insists.then(probe::busy_deadline);
     let send = || redirect::follow(&registries.client, origin, copy(&question), false);
-    let asking = question::ask(registries, origin, request, deadline, send);
+    let asking = probe::ask(registries, origin, request, deadline, send);
     let asked = Instant::now();
     let (mut answer, source) = match Box::pin(asking).await {
-        Asked::Notes(content) => (outage::head_of(&content), SourcePolicy::Never),
-        Asked::Registry(answered) => match *answered {
+        Responder::Notes(content) => (outage::head_of(&content), SourcePolicy::Never),
+        Responder::Registry(answered) => match *answered {
             Ok(last) => (last.answer, SourcePolicy::Auto),
             Err(error) if error.is_unreachable() || error.is_untrusted() => {
                 return Err(ManifestError::Unreachable(error));
@@ -77,12 +77,12 @@ pub async fn fetch(
         return Err(ManifestError::Refused);
     }
     let is_unnamed =
-        answer.status() == StatusCode::OK && !answer.headers().contains_key(question::DIGEST);
+        answer.status() == StatusCode::OK && !answer.headers().contains_key(probe::DIGEST);
     if is_unnamed {
         let hashing = Box::pin(head_by_hashing(registries, origin, &question));
         answer = hashing.await.ok_or(ManifestError::Unclear)?;
     }
-    let content = question::granted(&answer, path).ok_or(ManifestError::Unclear)?;
+    let content = probe::granted(&answer, path).ok_or(ManifestError::Unclear)?;
     let (named, length): (Digest, _) = (
         content.digest.parse().map_err(|_| ManifestError::Unclear)?,
         content.length,
@@ -133,13 +133,13 @@ async fn head_by_hashing(
     let last = redirect::send(&registries.client, origin, get).await.ok()?;
     let mut head = Response::new(body::empty());
     *head.status_mut() = last.answer.status();
-    let (content, bytes) = question::manifest_in(last.answer).await?;
+    let (content, bytes) = probe::manifest_in(last.answer).await?;
     // A page for logins has status 200 too.
     Manifest::parse(&bytes)?.digests().next()?;
     let headers = head.headers_mut();
     set(headers, CONTENT_TYPE, content.media_type);
     set(headers, CONTENT_LENGTH, content.length.to_string());
-    set(headers, question::DIGEST, content.digest);
+    set(headers, probe::DIGEST, content.digest);
     Some(head)
 }
 
@@ -166,11 +166,11 @@ pub(crate) async fn remember(
         .await;
     if is_confirmed {
         if let Some(request) =
-            witness::by_digest(request, &content.digest).filter(|_| path.is_tag())
+            recording::by_digest(request, &content.digest).filter(|_| path.is_tag())
         {
-            witness::saw(registries, origin, &request, Some(content.clone()));
+            recording::saw(registries, origin, &request, Some(content.clone()));
         }
-        witness::saw(registries, origin, request, Some(content));
+        recording::saw(registries, origin, request, Some(content));
     }
 }
 

@@ -14,12 +14,12 @@ pub mod images;
 pub mod manifest;
 pub mod outage;
 mod path;
-pub mod patience;
 pub(crate) mod pending;
+pub mod probe;
 pub mod publicity;
-pub mod question;
+pub mod recording;
 pub(crate) mod tag;
-pub mod witness;
+pub mod timeouts;
 
 use std::sync::Arc;
 

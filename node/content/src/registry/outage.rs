@@ -1,4 +1,4 @@
-//! Stands in for a registry that is down, with the [notes](super::witness) of what it gave.
+//! Stands in for a registry that is down, with the [notes](super::recording) of what it gave.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 use url::Url;
 
-use super::images::{Content, Place, REGISTRY_NOTE, Record, closed_note, for_all_note};
-pub use super::patience::HasAlternative;
-use super::patience::wait_for;
+use super::images::{Content, NoteKey, REGISTRY_NOTE, Record, closed_note, for_all_note};
+use super::probe::{DIGEST, ProbeResponse, is_replaced};
 use super::publicity::is_checkable;
-use super::question::{Answered, DIGEST, is_replaced};
 use super::tag::Tag;
-use super::{ContentPath, Registries, anonymous, tasks_at, witness};
+pub use super::timeouts::HasAlternative;
+use super::timeouts::wait_for;
+use super::{ContentPath, Registries, anonymous, recording, tasks_at};
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::topic::{Closure, Topic, answer_in};
+use crate::catalogue::notes::topic::{RefusalAge, Topic, answer_in};
 use crate::image::ImageName;
 use crate::upstream::{Event, UpstreamError, body, is_unavailable, set};
 
@@ -51,9 +51,9 @@ pub(super) struct WasAuthorized;
 pub(crate) struct Unconfirmed;
 
 /// Who responds to a request.
-pub enum Asked {
+pub enum Responder {
     /// The registry, or its failure.
-    Registry(Box<Answered>),
+    Registry(Box<ProbeResponse>),
     /// The notes, with this content.
     Notes(Content),
 }
@@ -73,8 +73,8 @@ pub async fn ask(
     registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
-    asking: impl Future<Output = Answered>,
-) -> Asked {
+    asking: impl Future<Output = ProbeResponse>,
+) -> Responder {
     let (mut asking, host) = (pin!(asking), &origin.authority);
     let has_alternative = request.extensions().get::<HasAlternative>().is_some();
     let (client, came) = (&registries.client, Instant::now());
@@ -92,7 +92,7 @@ pub async fn ask(
     let noted = match health {
         Health::Up => None,
         Health::Down if has_alternative => {
-            return Asked::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
+            return Responder::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
         // A registry that is merely late may still give what the cluster cannot.
         Health::Down if !is_down => match recall(registries, origin, request, Reach::Wide).await {
@@ -145,13 +145,13 @@ pub async fn ask(
     match (noted, answered) {
         (Some(content), _) => {
             registries.client.report(Event::OutageResponse);
-            Asked::Notes(content)
+            Responder::Notes(content)
         }
-        (None, Ok(answered)) => Asked::Registry(Box::new(answered)),
+        (None, Ok(answered)) => Responder::Registry(Box::new(answered)),
         (None, Err(_)) if request.extensions().get::<WasAuthorized>().is_some() => {
-            Asked::Registry(Box::new(Err(UpstreamError::Silent(host.to_string()))))
+            Responder::Registry(Box::new(Err(UpstreamError::Silent(host.to_string()))))
         }
-        (None, Err(_)) => Asked::Registry(Box::new(asking.await)),
+        (None, Err(_)) => Responder::Registry(Box::new(asking.await)),
     }
 }
 
@@ -174,7 +174,7 @@ async fn has_no_tokens(
             // A token server that is too busy for anonymous clients may still serve those with a login.
             Err(UpstreamError::Busy(_)) => ContentPath::of(request.uri().path()).is_some(),
             Ok(None) => {
-                witness::saw(registries, registry, request, None);
+                recording::saw(registries, registry, request, None);
                 false
             }
             fetched => fetched.is_err_and(|error| error.is_outage()),
@@ -188,7 +188,7 @@ fn observe(
     registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
-    answered: &Answered,
+    answered: &ProbeResponse,
 ) -> Health {
     let answer = match answered {
         Ok(last) if last.leads_to_outage || is_unavailable(last.answer.status()) => {
@@ -214,9 +214,9 @@ fn observe(
     let is_content = ContentPath::of(request.uri().path()).is_some();
     let class = classify(answer.status(), answer.headers());
     if is_content && class == ResponseClass::Denied {
-        witness::saw_denial(registries, origin, request);
+        recording::saw_denial(registries, origin, request);
     } else if is_content && class.is_refusal() {
-        witness::saw(registries, origin, request, None);
+        recording::saw(registries, origin, request, None);
     }
     let is_last = request.extensions().get::<HasAlternative>().is_none();
     if is_last && is_plain_404(answer.status(), answer.headers()) {
@@ -268,15 +268,15 @@ async fn is_withdrawn(
     if !path.is_tag() || node.settings().outage_pulls() == OutagePulls::All {
         return None;
     }
-    let exact = witness::by_digest(request, digest)?;
+    let exact = recording::by_digest(request, digest)?;
     let names = [
-        Place::of(request, path)?.name,
-        Place::of(&exact, ContentPath::of(exact.uri().path())?)?.name,
+        NoteKey::of(request, path)?.name,
+        NoteKey::of(&exact, ContentPath::of(exact.uri().path())?)?.name,
     ];
     let topic = origin.url("/")?;
     let mut found = node.find_notes(&topic, &names, Reach::Keepers).await;
     let (manifest, tag) = (found.pop()?.youngest?, answer_in(&found.pop()?)?);
-    Some(Record::of(&manifest)?.content.is_none() && !Closure::of(&manifest).spares(&tag))
+    Some(Record::of(&manifest)?.content.is_none() && !RefusalAge::of(&manifest).spares(&tag))
 }
 
 /// The image that a tag means, if that is not the one that was noted `last`.
@@ -289,7 +289,7 @@ async fn meant_instead(
     reach: Reach,
 ) -> Option<Content> {
     let path = request.uri().path();
-    let place = Place::of(request, ContentPath::of(path)?)?;
+    let place = NoteKey::of(request, ContentPath::of(path)?)?;
     let tag = Tag::of(
         &registries.client.node,
         ImageName::of_url(&origin.url(path)?)?,
@@ -303,7 +303,7 @@ async fn meant_instead(
     if meaning.version == last.digest {
         return None;
     }
-    let mut exact = witness::by_digest(request, &meaning.version)?;
+    let mut exact = recording::by_digest(request, &meaning.version)?;
     // A member may have written the version.
     ContentPath::of(exact.uri().path())?.digest()?;
     exact.extensions_mut().insert(IsPull);
@@ -332,7 +332,7 @@ async fn noted(
         pending.flush(origin, REGISTRY_NOTE).await;
         return allowed(&topic.find(REGISTRY_NOTE, reach).await, mode, false);
     };
-    let place = Place::of(request, path)?;
+    let place = NoteKey::of(request, path)?;
     pending.flush(origin, &place.name).await;
     let found = topic.find(&place.name, reach).await;
     let content = allowed(&found, mode, path.is_tag())?;
@@ -385,7 +385,7 @@ async fn is_in_cluster(
     request: &Request<()>,
     content: &Content,
 ) -> Option<bool> {
-    let exact = witness::by_digest(request, &content.digest)?;
+    let exact = recording::by_digest(request, &content.digest)?;
     let tasks = tasks_at(&origin.url(exact.uri().path())?)?;
     let sought = [tasks.map(|task| (task, None)).to_vec()];
     let topic = Topic::of(&registries.client.node, origin.url("/")?)?;

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use tracing::warn;
 use url::{Position, Url};
 
-use super::images::{Content, Place, Record, host_of, repository_hash, usual_queries};
-use super::{ContentPath, anonymous, question};
+use super::images::{Content, NoteKey, Record, host_of, repository_hash, usual_queries};
+use super::{ContentPath, anonymous, probe};
 use crate::catalogue::notes::topic::answer_in;
 use crate::upstream::credential::route_of;
 use crate::upstream::{Client, redirect};
@@ -40,7 +40,7 @@ pub(super) async fn ask(
         return Access::Unknown;
     };
     let was_redirected = &AtomicBool::new(false);
-    let mut question = question::about(request, path);
+    let mut question = probe::about(request, path);
     // A registry hides a manifest from a client that does not accept its type.
     if let (true, Ok(media_type)) = (path.is_manifest, content.media_type.parse()) {
         question.headers_mut().append(ACCEPT, media_type);
@@ -53,12 +53,12 @@ pub(super) async fn ask(
     let Ok(answer) = anonymous::send(client, origin, &question, send).await else {
         return Access::Unknown;
     };
-    let is_unnamed = !answer.headers().contains_key(question::DIGEST);
+    let is_unnamed = !answer.headers().contains_key(probe::DIGEST);
     if path.is_manifest && answer.status() == StatusCode::OK && is_unnamed {
         *question.method_mut() = Method::GET;
         let answer = Box::pin(anonymous::send(client, origin, &question, send)).await;
         if let Ok(answer) = answer
-            && let Some((given, _)) = Box::pin(question::manifest_in(answer)).await
+            && let Some((given, _)) = Box::pin(probe::manifest_in(answer)).await
             && given.digest == content.digest
         {
             return Access::Given;
@@ -66,7 +66,7 @@ pub(super) async fn ask(
         return Access::Unknown;
     }
     let is_plain = is_plain_404(answer.status(), answer.headers());
-    if is_plain && question::is_replaced(client, origin, request).await {
+    if is_plain && probe::is_replaced(client, origin, request).await {
         return Access::Unknown;
     }
     // A CDN does not speak for the repository.
@@ -75,7 +75,7 @@ pub(super) async fn ask(
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_own => Access::WantsLogin,
         // Any other refusal concerns only this content, and leaves its repository open.
         status if classify(status, answer.headers()).is_refusal() => Access::Missing,
-        _ if question::granted(&answer, path).as_ref() == Some(content) => {
+        _ if probe::granted(&answer, path).as_ref() == Some(content) => {
             drain(answer).await;
             Access::Given
         }
@@ -87,7 +87,7 @@ pub(super) async fn ask(
 pub struct NotedPart {
     origin: Origin,
     request: Request<()>,
-    place: Place,
+    place: NoteKey,
     is_manifest: bool,
     record: Record,
     note: Note,
@@ -133,7 +133,7 @@ impl NotedPart {
         let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
         let request = Request::get(&url[Position::BeforePath..Position::AfterQuery]);
         let request = request.header(USER_AGENT, agent).body(()).ok()?;
-        let (place, topic) = (Place::of(&request, path)?, origin.url("/")?);
+        let (place, topic) = (NoteKey::of(&request, path)?, origin.url("/")?);
         let names = std::slice::from_ref(&place.name);
         let mut found = node.find_notes(&topic, names, Reach::Here).await;
         let own = found.pop()?.own?;

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use super::images::{INDEX, Record, note_name};
 use super::tasks_at;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::claims::{Claims, Known, Word, words};
-use crate::catalogue::notes::topic::{Closure, Topic};
+use crate::catalogue::notes::claims::{ClaimOrigin, Claims, KnownVersions, words};
+use crate::catalogue::notes::topic::{RefusalAge, Topic};
 use crate::catalogue::rule::{Choice, Claim};
 use crate::image::manifest::is_own_platform;
 use crate::image::{ImageName, Part};
@@ -54,10 +54,10 @@ impl<'a> Tag<'a> {
         )
     }
 
-    async fn known(&self, reach: Reach) -> Known {
+    async fn known(&self, reach: Reach) -> KnownVersions {
         let claims = Claims::of(&self.topic, &self.name);
         let (mut known, found) = tokio::join!(
-            claims.read(Closure::default(), reach),
+            claims.read(RefusalAge::default(), reach),
             self.topic.find(&self.name, reach)
         );
         for (word, note) in words(&found) {
@@ -86,7 +86,7 @@ impl<'a> Tag<'a> {
 
     async fn choose(
         &self,
-        known: &Known,
+        known: &KnownVersions,
         with_members: bool,
         asks_members: bool,
     ) -> Option<Meaning> {
@@ -98,7 +98,7 @@ impl<'a> Tag<'a> {
             // Such an image counts as whole unless it is found not to be.
             let is_promised = claim.is_pinned
                 || !has_pin
-                    && (known.names(Word::Preheat, &claim.version)
+                    && (known.names(ClaimOrigin::Preheat, &claim.version)
                         || own.iter().all(|it| it.version != claim.version));
             let lacking = self.lacking(claim, is_promised, asks_members).await;
             choice.tell(lacking);

@@ -6,7 +6,7 @@
 //! The sharer turns a [`Tree`] into parts. A receiver fills the draft of an [`OutputFolder`], and [`Unpacker`]s write the
 //! small files while their packs arrive.
 
-mod inside;
+mod inner_path;
 mod list;
 mod names;
 mod output;
@@ -19,7 +19,7 @@ mod unpack;
 use std::io;
 use std::path::Path;
 
-pub use self::inside::Inside;
+pub use self::inner_path::InnerPath;
 pub use self::list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
 pub use self::names::on_disk;
 pub use self::output::OutputFolder;

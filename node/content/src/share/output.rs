@@ -18,10 +18,10 @@ use rustix::io::Errno;
 
 use super::list::MODE_BITS;
 use super::names::on_disk;
-use super::received::{Received, is_intact, stamp_of};
+use super::received::{ReceivedEntries, is_intact, stamp_of};
 use super::{File, List, Unpacker, at, invalid};
 use crate::destination::{HeldPath, real};
-use crate::replaced::{OWNER_BITS, check, copy_permissions};
+use crate::replacement::{OWNER_BITS, check, copy_permissions};
 use crate::stamp;
 
 const LIST: &str = "list";
@@ -48,13 +48,13 @@ pub struct OutputFolder {
 
 /// Where a file goes, and what marks it as complete.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct FileDestination {
     pub(super) path: PathBuf,
     pub(super) mode: u32,
     stamp: (TaskId, VersionId),
 }
 
-impl Place {
+impl FileDestination {
     fn of(folder: &Path, list: &List, file: &File) -> Self {
         Self {
             path: folder.join(on_disk(&file.path)),
@@ -112,7 +112,7 @@ impl OutputFolder {
     /// Whether the folder has all of `list`, and besides only what the user has added.
     pub fn holds(&self, list: &List) -> bool {
         let entries = list.folders.len() + list.files.len() + list.links.len();
-        self.present() == Some(list) && Received::of([list]).count(&self.path) == entries
+        self.present() == Some(list) && ReceivedEntries::of([list]).count(&self.path) == entries
     }
 
     /// Makes the draft's folders, and links the files that the present version has too. Returns the others.
@@ -173,7 +173,7 @@ impl OutputFolder {
     /// # Errors
     /// If its mode cannot be set.
     pub fn complete(&self, list: &List, file: &File) -> io::Result<()> {
-        let place = Place::of(&self.draft(), list, file);
+        let place = FileDestination::of(&self.draft(), list, file);
         let mode = Permissions::from_mode(self.mode_of(file));
         place.stamp();
         match fs::set_permissions(&place.path, mode) {
@@ -196,7 +196,7 @@ impl OutputFolder {
         let place = |it: &&File| {
             (
                 it.offset..it.offset + it.length,
-                Place::of(&draft, list, it),
+                FileDestination::of(&draft, list, it),
             )
         };
         Unpacker::new(files.iter().map(place).collect())
@@ -289,7 +289,7 @@ impl OutputFolder {
         let draft = self.draft();
         for file in &list.files {
             if let Ok(old) = fs::symlink_metadata(self.path.join(on_disk(&file.path)))
-                && let place = Place::of(&draft, list, file)
+                && let place = FileDestination::of(&draft, list, file)
                 && let Ok(new) = fs::symlink_metadata(&place.path)
                 && new.nlink() == 1
                 && new.mtime() == old.mtime()
@@ -342,7 +342,9 @@ impl OutputFolder {
             return Ok(());
         }
         let later = self.read_list(NEXT);
-        if Received::of(&later).count(&self.path) <= Received::of(&self.present).count(&self.path) {
+        if ReceivedEntries::of(&later).count(&self.path)
+            <= ReceivedEntries::of(&self.present).count(&self.path)
+        {
             return fs::remove_file(next);
         }
         self.present = later;
@@ -378,7 +380,7 @@ impl OutputFolder {
                 continue;
             }
             let last = self.read_list(LIST);
-            let received = Received::of(last.iter().chain(&next));
+            let received = ReceivedEntries::of(last.iter().chain(&next));
             if next.is_some() {
                 // What is left is moved away below.
                 let _ = received.carry_over(&folder, &self.path, Path::new(""));

@@ -20,7 +20,7 @@ use crate::destination::HeldPath;
 use crate::stamp;
 
 /// The entries of some versions, by their paths in the folder.
-pub(super) struct Received<'a>(BTreeMap<PathBuf, Vec<Entry<'a>>>);
+pub(super) struct ReceivedEntries<'a>(BTreeMap<PathBuf, Vec<Entry<'a>>>);
 
 enum Entry<'a> {
     Folder,
@@ -28,7 +28,7 @@ enum Entry<'a> {
     Link(PathBuf),
 }
 
-impl<'a> Received<'a> {
+impl<'a> ReceivedEntries<'a> {
     pub(super) fn of(lists: impl IntoIterator<Item = &'a List>) -> Self {
         let mut entries = BTreeMap::<_, Vec<_>>::new();
         for list in lists {

@@ -8,14 +8,14 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::sync::Arc;
 
 use super::at;
-use super::output::Place;
+use super::output::FileDestination;
 
 const BUFFER_BYTES: u64 = 1024 * 1024;
 
 /// The files that one pack gives.
 #[derive(Debug)]
 pub struct Unpacker {
-    files: Vec<(Range<u64>, Place)>,
+    files: Vec<(Range<u64>, FileDestination)>,
     pack: Option<Arc<File>>,
     /// For a pack that comes through a pipe: the offset of the bytes that waiting files need, and those bytes.
     piped: Option<(u64, Vec<u8>)>,
@@ -26,7 +26,7 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    pub(super) const fn new(files: Vec<(Range<u64>, Place)>) -> Self {
+    pub(super) const fn new(files: Vec<(Range<u64>, FileDestination)>) -> Self {
         Self {
             files,
             pack: None,
@@ -116,7 +116,12 @@ impl Unpacker {
         held.get(skipped..).unwrap_or_default().read_exact(buffer)
     }
 
-    fn write(&self, range: &Range<u64>, place: &Place, buffer: &mut Vec<u8>) -> io::Result<()> {
+    fn write(
+        &self,
+        range: &Range<u64>,
+        place: &FileDestination,
+        buffer: &mut Vec<u8>,
+    ) -> io::Result<()> {
         let mut options = File::options();
         let mut file = options
             .write(true)

@@ -23,16 +23,16 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
 
 /// Wraps a received body without buffering it.
 pub fn incoming(body: Incoming) -> Body {
-    Received { body, error: None }.boxed_unsync()
+    UpstreamBody { body, error: None }.boxed_unsync()
 }
 
 /// A body that pauses before its error. hyper would drop the head and the bytes that it has not sent yet.
-struct Received {
+struct UpstreamBody {
     body: Incoming,
     error: Option<hyper::Error>,
 }
 
-impl hyper::body::Body for Received {
+impl hyper::body::Body for UpstreamBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -79,15 +79,15 @@ pub async fn within(mut body: Body, limit: usize) -> Result<Bytes, Body> {
 /// Tells `count` the length of each piece of `body`.
 pub fn counting(body: Body, count: impl FnMut(u64) + Send + 'static) -> Body {
     let count = Box::new(count);
-    Counted { body, count }.boxed_unsync()
+    CountedBody { body, count }.boxed_unsync()
 }
 
-struct Counted {
+struct CountedBody {
     body: Body,
     count: Box<dyn FnMut(u64) + Send>,
 }
 
-impl hyper::body::Body for Counted {
+impl hyper::body::Body for CountedBody {
     type Data = Bytes;
     type Error = BodyError;
 

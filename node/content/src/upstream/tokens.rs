@@ -37,14 +37,14 @@ pub struct Token {
     pub body: Bytes,
 }
 
-type Awaited = watch::Receiver<Option<Token>>;
+type PendingToken = watch::Receiver<Option<Token>>;
 
 /// Known token endpoints (realms) and token requests in flight.
 #[derive(Debug)]
 pub struct Tokens {
     key: [u8; 32],
     realms: Mutex<BTreeSet<(Origin, String)>>,
-    in_flight: Mutex<BTreeMap<[u8; 32], Awaited>>,
+    in_flight: Mutex<BTreeMap<[u8; 32], PendingToken>>,
     /// The node's own tokens, by registry and repository.
     pub(crate) anonymous: Recent<(Origin, String), HeaderValue>,
     pub(crate) fetching: KeyedLocks<(Origin, String)>,
@@ -128,7 +128,7 @@ impl Tokens {
     }
 
     /// Joins an identical request in flight. If there is none, returns `Err` and the caller must fetch the token.
-    pub fn join(&self, name: [u8; 32]) -> Result<Awaited, Leader<'_>> {
+    pub fn join(&self, name: [u8; 32]) -> Result<PendingToken, Leader<'_>> {
         let mut in_flight = self.in_flight.lock();
         if let Some(awaited) = in_flight.get(&name) {
             return Ok(awaited.clone());

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 
 use anyhow::Context as _;
-use dfnode_content::abilities::{Abilities, try_lock};
 use dfnode_content::destination::Destination;
+use dfnode_content::fs_capabilities::{FsCapabilities, try_lock};
 use dfnode_content::hub_cache::Snapshot;
 use rustix::io::Errno;
 
@@ -132,7 +132,7 @@ impl Blob<'_> {
         };
         let held = hold(self.destination).map_err(unwritable)?;
         let blobs = folder_of(held.as_ref().map_or(&self.destination.path, |it| it.path()));
-        let can = Abilities::of(blobs);
+        let can = FsCapabilities::of(blobs);
         let is_edited = |path: &str| {
             fs::symlink_metadata(snapshot.folder().join(path)).is_ok_and(|it| it.is_file())
         };

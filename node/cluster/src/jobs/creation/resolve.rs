@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::policy::plain;
 use dfnode_api::sources::{RepositoryId, with_retries};
-use dfnode_content::catalogue::notes::job::Subject;
+use dfnode_content::catalogue::notes::job::ResolvedName;
 use dfnode_content::catalogue::{Catalogue, Resolved};
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
 use dfnode_content::{Access, Contents, File, Selection, Target};
@@ -48,7 +48,7 @@ pub(in crate::jobs) struct ResolvedNames {
     pub(in crate::jobs) skipped: Vec<String>,
     /// The versions, as every host gets them.
     pub(in crate::jobs) resolved: Vec<Resolved>,
-    pub(in crate::jobs) subjects: Vec<Subject>,
+    pub(in crate::jobs) subjects: Vec<ResolvedName>,
     pub(in crate::jobs) warnings: Vec<String>,
     /// Whether any name may have been read with a credential, be it the author's or the node's.
     pub(in crate::jobs) has_credentials: bool,
@@ -219,7 +219,7 @@ impl ResolvedNames {
         if is_described && (resolved.version.is_some() || target.is_folder()) {
             self.resolved.push(resolved);
         }
-        let Some(mut subject) = Subject::of(contents, sent) else {
+        let Some(mut subject) = ResolvedName::of(contents, sent) else {
             self.needs_login |= brings_login;
             return Ok(key);
         };

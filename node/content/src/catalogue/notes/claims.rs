@@ -12,9 +12,9 @@ use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
 use tokio::time::Instant;
 
-use super::topic::{Closure, RENEWAL, Topic, key_of};
+use super::topic::{RENEWAL, RefusalAge, Topic, key_of};
 use crate::catalogue::rule::{self, Claim, JOB_STEP};
-use crate::catalogue::{Catalogue, Sighting};
+use crate::catalogue::{Catalogue, LastVersion};
 
 /// Ends the JSON of a plain note that has a claim beside it, so that its age orders nothing.
 pub(crate) const HAS_CLAIM: char = '\n';
@@ -23,7 +23,7 @@ const MAX_VERSION_BYTES: usize = 71;
 
 /// Whose word a claim is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Word {
+pub(crate) enum ClaimOrigin {
     Pin,
     Preheat,
     /// This host's, or that of a job that has ended.
@@ -34,17 +34,26 @@ pub(crate) enum Word {
 }
 
 /// The notes of one name, each with whose word it is.
-pub(crate) fn words(found: &Found) -> Vec<(Word, &Note)> {
-    let mut all: Vec<_> = found.of_pins.iter().map(|it| (Word::Pin, it)).collect();
-    all.extend(found.of_preheats.iter().map(|it| (Word::Preheat, it)));
-    all.extend(found.own.iter().map(|it| (Word::Own, it)));
-    all.extend(found.youngest.iter().map(|it| (Word::Member, it)));
+pub(crate) fn words(found: &Found) -> Vec<(ClaimOrigin, &Note)> {
+    let mut all: Vec<_> = found
+        .of_pins
+        .iter()
+        .map(|it| (ClaimOrigin::Pin, it))
+        .collect();
+    all.extend(
+        found
+            .of_preheats
+            .iter()
+            .map(|it| (ClaimOrigin::Preheat, it)),
+    );
+    all.extend(found.own.iter().map(|it| (ClaimOrigin::Own, it)));
+    all.extend(found.youngest.iter().map(|it| (ClaimOrigin::Member, it)));
     all
 }
 
 #[derive(Clone)]
-struct Said {
-    word: Word,
+struct StoredClaim {
+    word: ClaimOrigin,
     version: String,
     /// `None` if an older release has written it.
     number: Option<u64>,
@@ -53,13 +62,13 @@ struct Said {
 
 /// All that is known about the versions of a name.
 #[derive(Default)]
-pub(crate) struct Known(Vec<Said>);
+pub(crate) struct KnownVersions(Vec<StoredClaim>);
 
-impl Known {
+impl KnownVersions {
     /// Adds the `version` that a plain note names.
-    pub(crate) fn add_plain(&mut self, word: Word, note: &Note, version: String) {
+    pub(crate) fn add_plain(&mut self, word: ClaimOrigin, note: &Note, version: String) {
         let number = note.text.ends_with(HAS_CLAIM).then_some(0);
-        self.0.push(Said {
+        self.0.push(StoredClaim {
             word,
             version,
             number,
@@ -68,25 +77,25 @@ impl Known {
     }
 
     /// Whether a job or download of this release has numbered `version`, as such a word.
-    pub(crate) fn has(&self, word: Word, version: &str) -> bool {
+    pub(crate) fn has(&self, word: ClaimOrigin, version: &str) -> bool {
         self.0
             .iter()
             .any(|it| it.word == word && it.version == version && it.number.is_some())
     }
 
     /// Whether any release has named `version`, as such a word.
-    pub(crate) fn names(&self, word: Word, version: &str) -> bool {
+    pub(crate) fn names(&self, word: ClaimOrigin, version: &str) -> bool {
         self.0
             .iter()
             .any(|it| it.word == word && it.version == version)
     }
 
-    fn add(&mut self, word: Word, note: &Note) {
+    fn add(&mut self, word: ClaimOrigin, note: &Note) {
         let (_, json) = note.text.split_once(' ').unwrap_or_default();
         let claims: Vec<(String, u64)> = serde_json::from_str(json).unwrap_or_default();
         for (version, number) in claims {
             if version.len() <= MAX_VERSION_BYTES {
-                self.0.push(Said {
+                self.0.push(StoredClaim {
                     word,
                     version,
                     number: Some(number),
@@ -99,12 +108,14 @@ impl Known {
     pub(crate) fn has_job(&self) -> bool {
         self.0
             .iter()
-            .any(|it| matches!(it.word, Word::Pin | Word::Preheat))
+            .any(|it| matches!(it.word, ClaimOrigin::Pin | ClaimOrigin::Preheat))
     }
 
     /// The claims that count: those of jobs and of this host, and `with_members` all others.
     pub(crate) fn counting(&self, with_members: bool) -> Vec<Claim> {
-        self.claims(|word| word != Word::Counter && (with_members || word != Word::Member))
+        self.claims(|word| {
+            word != ClaimOrigin::Counter && (with_members || word != ClaimOrigin::Member)
+        })
     }
 
     /// The claim for a `version` that the source has just named.
@@ -113,7 +124,7 @@ impl Known {
     }
 
     /// The word of an older release gets the number that its writer would have chosen, as far as the ages tell.
-    fn claims(&self, counts: impl Fn(Word) -> bool) -> Vec<Claim> {
+    fn claims(&self, counts: impl Fn(ClaimOrigin) -> bool) -> Vec<Claim> {
         let mut all = self.0.clone();
         all.retain(|it| counts(it.word));
         all.sort_by_key(|it| Reverse(it.age));
@@ -125,7 +136,7 @@ impl Known {
             claims.push(Claim {
                 version: said.version,
                 number,
-                is_pinned: said.word == Word::Pin,
+                is_pinned: said.word == ClaimOrigin::Pin,
             });
         }
         claims
@@ -171,17 +182,17 @@ impl<'a> Claims<'a> {
         format!("counter {}", self.family)
     }
 
-    pub(crate) async fn read(&self, closure: Closure, reach: Reach) -> Known {
+    pub(crate) async fn read(&self, closure: RefusalAge, reach: Reach) -> KnownVersions {
         let mut names = vec![self.counter_name(), self.own_name()];
         for part in &self.parts {
             names.push(format!("job {part}"));
         }
         let found = self.topic.find_all(&names, reach).await;
-        let mut known = Known::default();
+        let mut known = KnownVersions::default();
         for (at, found) in found.iter().enumerate() {
             for (word, note) in words(found) {
                 let counts = at > 0 && closure.spares(note);
-                known.add(if counts { word } else { Word::Counter }, note);
+                known.add(if counts { word } else { ClaimOrigin::Counter }, note);
             }
         }
         known
@@ -194,7 +205,7 @@ impl<'a> Claims<'a> {
         &self,
         version: &str,
         asked: Instant,
-        reading: impl Future<Output = (Known, Vec<Claim>, Option<String>)>,
+        reading: impl Future<Output = (KnownVersions, Vec<Claim>, Option<String>)>,
     ) -> Option<(String, String)> {
         let catalogue = Catalogue::of(&self.topic.node);
         let key = key_of((self.topic.url.as_str(), &self.name));
@@ -204,7 +215,7 @@ impl<'a> Claims<'a> {
         {
             return None;
         }
-        let sighting = Sighting {
+        let sighting = LastVersion {
             version: version.to_owned(),
             asked,
             numbered: Instant::now(),
@@ -213,7 +224,8 @@ impl<'a> Claims<'a> {
         let waited = asked.elapsed();
         let (known, mut claims, meant) = reading.await;
         // A slow reply must not overtake a pin that began meanwhile. A note from the future has no age.
-        let is_overtaken = |it: &Said| it.word == Word::Pin && !it.age.is_zero() && it.age < waited;
+        let is_overtaken =
+            |it: &StoredClaim| it.word == ClaimOrigin::Pin && !it.age.is_zero() && it.age < waited;
         if known.0.iter().any(is_overtaken) {
             return None;
         }
@@ -231,7 +243,11 @@ impl<'a> Claims<'a> {
     }
 
     /// The note of a job that has taken `version` without its source. That is no news, so it repeats the last claim.
-    pub(crate) async fn for_unconfirmed_job(&self, known: &Known, version: &str) -> Vec<JobNote> {
+    pub(crate) async fn for_unconfirmed_job(
+        &self,
+        known: &KnownVersions,
+        version: &str,
+    ) -> Vec<JobNote> {
         let mut last = rule::in_order(&known.counting(true));
         last.retain(|it| it.version == version);
         let said = known.0.iter().filter(|it| it.version == version);
@@ -246,7 +262,7 @@ impl<'a> Claims<'a> {
     }
 
     /// The notes of a job that has just found `version`.
-    pub(crate) fn for_job(&self, known: &Known, version: &str) -> Vec<(String, String)> {
+    pub(crate) fn for_job(&self, known: &KnownVersions, version: &str) -> Vec<(String, String)> {
         let mut claim = known.next(version);
         claim.number = claim.number.saturating_add(JOB_STEP);
         let text = text_of(&[claim]);
@@ -272,10 +288,10 @@ mod tests {
     fn only_an_older_releases_note_is_ordered_by_age() {
         let stored = r#"@7 [["b",7],["a",5]]"#;
         for (plain, seconds, latest) in [("{}", 10, "c"), ("{}", 30, "b"), ("{}\n", 10, "b")] {
-            let mut known = Known::default();
-            known.add(Word::Own, &note(stored, 20));
+            let mut known = KnownVersions::default();
+            known.add(ClaimOrigin::Own, &note(stored, 20));
             assert_eq!(text_of(&known.counting(false)), stored);
-            known.add_plain(Word::Pin, &note(plain, seconds), "c".to_owned());
+            known.add_plain(ClaimOrigin::Pin, &note(plain, seconds), "c".to_owned());
             assert_eq!(rule::candidates(&known.counting(false))[0].version, latest);
         }
     }

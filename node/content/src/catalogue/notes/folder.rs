@@ -15,9 +15,9 @@ use dfnode_source::{Entry, Page, below, decode, is_web, normalize};
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use super::claims::{Claims, Known, Word, words};
+use super::claims::{ClaimOrigin, Claims, KnownVersions, words};
 use super::state::Notes;
-use super::topic::{CLOSED, Closure, Topic};
+use super::topic::{CLOSED, RefusalAge, Topic};
 use super::tree::{Item, Tree, folders_of, names_version};
 use crate::catalogue::Catalogue;
 use crate::catalogue::rule::Choice;
@@ -108,8 +108,8 @@ impl<'a> Folder<'a> {
     }
 
     /// The claims, and the listings that may be served. Members are asked only for the folder itself.
-    async fn known(&self, reach: Reach) -> (Known, Vec<Listing>) {
-        let mut known = self.claims().read(Closure::default(), Reach::Here).await;
+    async fn known(&self, reach: Reach) -> (KnownVersions, Vec<Listing>) {
+        let mut known = self.claims().read(RefusalAge::default(), Reach::Here).await;
         let mut listings = Vec::new();
         let mut tags_differ = false;
         for (above, rest) in around(self.request) {
@@ -125,7 +125,7 @@ impl<'a> Folder<'a> {
                 continue;
             }
             if found.of_job.is_some() {
-                notes.retain(|it| matches!(it.0, Word::Pin | Word::Preheat));
+                notes.retain(|it| matches!(it.0, ClaimOrigin::Pin | ClaimOrigin::Preheat));
             }
             let closure = topic.closure(CLOSED, Reach::Keepers).await;
             for (word, note) in notes {
@@ -139,7 +139,7 @@ impl<'a> Folder<'a> {
                         known.add_plain(word, note, version.clone());
                     }
                     let mut exactness = self.exactness(&version, Reach::Here).await;
-                    if exactness.is_none() && word == Word::Member {
+                    if exactness.is_none() && word == ClaimOrigin::Member {
                         exactness = self.exactness(&version, reach).await;
                     }
                     tags_differ |= exactness == Some(false);
@@ -147,7 +147,7 @@ impl<'a> Folder<'a> {
                         version,
                         tree,
                         rest: rest.clone(),
-                        is_pinned: word == Word::Pin,
+                        is_pinned: word == ClaimOrigin::Pin,
                         is_exact: exactness == Some(true),
                     });
                 }
@@ -181,7 +181,7 @@ impl<'a> Folder<'a> {
 
     async fn choose(
         &self,
-        known: &Known,
+        known: &KnownVersions,
         listings: &[Listing],
         selection: &Selection,
         asks_members: bool,
@@ -278,7 +278,7 @@ pub(super) async fn for_job(notes: &Notes, request: &Fetch, tree: &Tree) -> Opti
         .await?;
     let folder = Folder::of(notes, request)?;
     let claims = folder.claims();
-    let known = claims.read(Closure::default(), Reach::Keepers).await;
+    let known = claims.read(RefusalAge::default(), Reach::Keepers).await;
     all.extend(
         folder
             .server
@@ -357,8 +357,8 @@ pub(super) async fn recall(
         .at(&listing.rest)
         .into_page(|item| url_of(&request.url, item))?;
     // The job of an older release does not keep the versions that it has listed.
-    let is_of_older_pin = meaning.is_pinned && !known.has(Word::Pin, &meaning.version);
-    let is_numbered = [Word::Pin, Word::Preheat, Word::Own]
+    let is_of_older_pin = meaning.is_pinned && !known.has(ClaimOrigin::Pin, &meaning.version);
+    let is_numbered = [ClaimOrigin::Pin, ClaimOrigin::Preheat, ClaimOrigin::Own]
         .into_iter()
         .any(|word| known.has(word, &meaning.version));
     meaning.binds_files = listing.is_exact && is_numbered && !is_of_older_pin;
@@ -370,7 +370,10 @@ pub(super) async fn recall(
 /// What the folder would mean. Its listings may be long, so they are read only if there is a choice.
 pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<Meaning> {
     let folder = Folder::of(notes, request)?;
-    let known = folder.claims().read(Closure::default(), Reach::Here).await;
+    let known = folder
+        .claims()
+        .read(RefusalAge::default(), Reach::Here)
+        .await;
     let choice = Choice::among(&known.counting(false));
     if choice.open().is_none() {
         let mut meaning = choice.meaning(folder.name())?;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::folder;
-use super::repository::{JobListing, KeptPin, Repository, Survey};
+use super::repository::{JobListing, KeptPin, PublicFiles, Repository};
 use super::state::Notes;
 use super::tree::Tree;
 use crate::image::Part;
@@ -23,7 +23,7 @@ const TOO_LONG: &str = "its listing is too long; pin its subfolders";
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
 
 /// What `resolve` has found for one name of a job. It holds the credentials of the job's author.
-pub struct Subject {
+pub struct ResolvedName {
     source: Source,
     /// The request for its URL, as the node sends it.
     sent: Option<Fetch>,
@@ -33,14 +33,14 @@ pub struct Subject {
     noted: Option<String>,
     /// Its files, if it is at a hub. This takes the place of `tree`.
     listing: Option<JobListing>,
-    survey: OnceLock<Survey>,
+    survey: OnceLock<PublicFiles>,
     began: Instant,
     kept: Option<KeptPin>,
     /// For how many seconds its pin keeps access.
     access_seconds: Option<u64>,
 }
 
-impl Subject {
+impl ResolvedName {
     /// Takes the listing out of `contents`. `sent` is what the node makes of [`Contents::request`].
     pub fn of(contents: &mut Contents, sent: Option<Fetch>) -> Option<Self> {
         let mut tree = contents.tree.take();
@@ -195,7 +195,7 @@ impl Subject {
 
 /// The notes of the public folders, models and hubs' files, and the claims of the tags. This uses up the listings.
 #[dfnode_base::compiled_once]
-pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<JobNote> {
+pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [ResolvedName]) -> Vec<JobNote> {
     let mut all = Vec::new();
     if notes.node.settings().outage_pulls() == OutagePulls::Off {
         return all;
@@ -221,7 +221,7 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [Subject]) -> Vec<Jo
 }
 
 /// The terms of access. No term goes without the note by which a refusal finds it.
-async fn terms(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
+async fn terms(notes: &Arc<Notes>, subjects: &[ResolvedName]) -> Vec<JobNote> {
     let (mut kept, mut terms) = (Vec::new(), Vec::new());
     for subject in subjects {
         if let Some((repository, term)) = Box::pin(subject.term(notes)).await {
@@ -241,7 +241,7 @@ async fn terms(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
 
 /// The notes of the images, the terms of access, and the notes that say which listings are exact. All files have been read.
 #[dfnode_base::compiled_once]
-pub async fn of_read(notes: &Arc<Notes>, subjects: &[Subject]) -> Vec<JobNote> {
+pub async fn of_read(notes: &Arc<Notes>, subjects: &[ResolvedName]) -> Vec<JobNote> {
     let mut all = Box::pin(terms(notes, subjects)).await;
     for subject in subjects {
         if let (Some(sent), Some(version)) = (&subject.sent, &subject.noted) {

@@ -13,19 +13,19 @@
 //! - `job` collects what a job carries.
 
 mod authorize;
+mod chunked;
 pub(crate) mod claims;
 mod folder;
 pub mod job;
-mod long;
-mod meaning;
 mod owner;
 mod refusal_id;
 mod repository;
-mod stand_in;
+mod resolution;
+mod stale_if_error;
 mod state;
 pub(crate) mod topic;
 pub(crate) mod tree;
 
-pub use self::repository::{HubPage, MAX_PAGE_BYTES, Recalled, Record, Repository, Wanted};
+pub use self::repository::{HubPage, MAX_PAGE_BYTES, NotedFile, Record, Repository, WantedFiles};
 pub use self::state::Notes;
 pub use self::tree::{Item, Tree, is_of_nothing};

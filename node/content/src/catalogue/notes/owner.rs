@@ -10,7 +10,7 @@ use dfnode_source::secrets;
 use dfnode_tracker::SourceFailure;
 
 use super::repository::{Repository, anonymous};
-use super::stand_in::{is_down, is_ordinary, probe};
+use super::stale_if_error::{is_down, is_ordinary, probe};
 use super::state::Notes;
 use super::topic::key_of;
 

@@ -38,10 +38,10 @@ pub(super) fn covers(known: Option<RefusalId>, other: Option<RefusalId>) -> bool
 }
 
 /// Reads the id in a note. The refusals of releases up to 0.5.0 have none.
-type IdOf = fn(&Note) -> Option<RefusalId>;
+type IdParser = fn(&Note) -> Option<RefusalId>;
 
 /// The last of several refusals. It gets their least age, because the grants that it ends have travelled too.
-pub(super) fn latest(notes: &[&Note], id_of: IdOf) -> Option<Note> {
+pub(super) fn latest(notes: &[&Note], id_of: IdParser) -> Option<Note> {
     let ids: Vec<_> = notes.iter().map(|it| id_of(it)).collect();
     let is_covered =
         |at: usize| (0..ids.len()).any(|by| covers(ids[by], ids[at]) && ids[by] != ids[at]);
@@ -59,7 +59,7 @@ impl Topic {
         name: &str,
         found: &mut Found,
         reach: Reach,
-        id_of: IdOf,
+        id_of: IdParser,
     ) {
         let here = self.find(name, Reach::Here).await;
         let all = [&here.own, &here.youngest, &found.youngest];

@@ -5,17 +5,17 @@
 //! - `kept` has the notes of the pins that keep access to the other files, and `refusals` ends that access.
 //! - `branch`, `stock` and `described` find the commit that a branch means.
 
+mod anonymous_refusals;
+mod availability;
 mod branch;
 mod checks;
-mod closures;
-mod described;
+mod file_set;
 mod job_listing;
-mod kept;
-mod positions;
+mod kept_access;
+mod partial_listing;
+mod public_files;
 mod publicity;
 mod refusals;
-mod stock;
-mod survey;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +29,14 @@ use dfnode_source::hubs::{File, Place, Question, is_hash};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-pub use self::branch::Wanted;
-use self::closures::Closures;
+use self::anonymous_refusals::AnonymousRefusals;
+use self::availability::SearchDepth;
+pub use self::branch::WantedFiles;
 pub(super) use self::job_listing::JobListing;
-pub(super) use self::kept::KeptPin;
-use self::stock::Search;
-pub(super) use self::survey::Survey;
+pub(super) use self::kept_access::KeptPin;
+pub(super) use self::public_files::PublicFiles;
 use super::state::Notes;
-use super::topic::{Closure, Topic, answer_in, key_of};
+use super::topic::{RefusalAge, Topic, answer_in, key_of};
 use super::tree::{Tree, folders_of};
 
 /// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
@@ -77,7 +77,7 @@ pub struct HubPage {
 }
 
 /// What the notes say of a file.
-pub struct Recalled {
+pub struct NotedFile {
     /// The commit that its revision had.
     pub commit: String,
     /// `None` if that commit lacks it.
@@ -263,7 +263,7 @@ impl Repository {
             .await
     }
 
-    async fn record(&self, note: Option<Note>, closure: Closure) -> Option<Record> {
+    async fn record(&self, note: Option<Note>, closure: RefusalAge) -> Option<Record> {
         let note = note.filter(|note| closure.spares(note))?;
         serde_json::from_str(&self.topic.whole(&note, 2 * MAX_PAGE_BYTES).await?).ok()
     }
@@ -277,14 +277,16 @@ impl Repository {
                 return true;
             }
         }
-        self.known(Closures::default(), Reach::Here).await.has_job()
+        self.known(AnonymousRefusals::default(), Reach::Here)
+            .await
+            .has_job()
     }
 
     /// A tree that covers the place, and the place's path in it. Members are asked only for the top folder's.
     async fn tree(
         &self,
         (kind, commit): (&str, &str),
-        closure: Closures,
+        closure: AnonymousRefusals,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let folders: Vec<_> = folders_of(&self.place.path).collect();
@@ -312,7 +314,7 @@ impl Repository {
     async fn listing(
         &self,
         commit: &str,
-        closure: Closures,
+        closure: AnonymousRefusals,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         for (kind, reach) in [
@@ -335,14 +337,14 @@ impl Repository {
     /// The commit that the revision means, with the reason if it is a branch.
     async fn commit(
         &self,
-        wanted: Wanted<'_>,
-        closure: Closures,
+        wanted: WantedFiles<'_>,
+        closure: AnonymousRefusals,
         reach: Reach,
     ) -> Option<(String, Option<Meaning>)> {
         if !self.is_branch() {
             return Some((self.place.revision.clone(), None));
         }
-        let search = Search {
+        let search = SearchDepth {
             closure,
             reach,
             asks_members: reach != Reach::Here,
@@ -352,14 +354,14 @@ impl Repository {
     }
 
     /// What the branch would mean during an outage. This serves nothing, so only the keepers are asked for notes.
-    pub(super) async fn would_mean(&self, wanted: Wanted<'_>) -> Option<Meaning> {
+    pub(super) async fn would_mean(&self, wanted: WantedFiles<'_>) -> Option<Meaning> {
         let closure = self.closures(Reach::Here).await;
         self.commit(wanted, closure, Reach::Keepers).await?.1
     }
 
     /// What the notes say of the file at the place.
     #[dfnode_base::compiled_once]
-    pub async fn recall_file(&self, wanted: Wanted<'_>, reach: Reach) -> Option<Recalled> {
+    pub async fn recall_file(&self, wanted: WantedFiles<'_>, reach: Reach) -> Option<NotedFile> {
         let closure = self.closures(reach).await;
         let (commit, meaning) = self.commit(wanted, closure, reach).await?;
         let (file, mut is_held) = match self.file_at(&commit, closure, Reach::Here).await {
@@ -377,7 +379,7 @@ impl Repository {
         // A member wrote this.
         let is_sound =
             |file: &File| file.revision == commit && file.digest.as_deref().is_some_and(is_hash);
-        file.iter().all(is_sound).then_some(Recalled {
+        file.iter().all(is_sound).then_some(NotedFile {
             commit,
             file,
             is_held,
@@ -390,7 +392,7 @@ impl Repository {
     async fn file_at(
         &self,
         commit: &str,
-        closure: Closures,
+        closure: AnonymousRefusals,
         reach: Reach,
     ) -> Option<(Option<File>, bool)> {
         let of_file = self.for_file(closure).await;
@@ -431,7 +433,10 @@ impl Repository {
 
     /// The commit that the place means, all that lies in its folder, and the reason if the place names a branch.
     #[dfnode_base::compiled_once]
-    pub async fn recall_tree(&self, wanted: Wanted<'_>) -> Option<(String, Tree, Option<Meaning>)> {
+    pub async fn recall_tree(
+        &self,
+        wanted: WantedFiles<'_>,
+    ) -> Option<(String, Tree, Option<Meaning>)> {
         let closure = self.closures(Reach::Wide).await;
         let (commit, meaning) = self.commit(wanted, closure, Reach::Wide).await?;
         let (tree, folder) = self.any_listing(&commit, closure, Reach::Wide).await?;

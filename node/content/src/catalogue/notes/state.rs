@@ -63,7 +63,7 @@ pub(super) enum Publicity {
 }
 
 /// The way of one token through the files of a pin.
-pub(super) struct Tally {
+pub(super) struct TokenProgress {
     /// The time of the oldest grant.
     pub(super) since: Instant,
     /// The same in Unix milliseconds, which also pass while the host is suspended.
@@ -90,7 +90,7 @@ pub struct Notes {
     /// The tokens whose refusal was noted without a search for their acceptance.
     pub(super) refused: Recent<Key>,
     pub(super) refusal_ids: RefusalIds,
-    pub(super) tallies: Mutex<Recent<Key, Arc<Mutex<Tally>>>>,
+    pub(super) tallies: Mutex<Recent<Key, Arc<Mutex<TokenProgress>>>>,
     /// Limits the questions that renew kept access.
     pub(super) renewals: Arc<Semaphore>,
     /// The keys of the [coalesced](Self::spawn_coalesced) work that has not begun.

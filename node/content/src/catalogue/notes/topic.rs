@@ -11,7 +11,7 @@ use dfnode_node::{Handle, OutagePulls};
 use tokio::time::{Instant, sleep};
 use url::Url;
 
-use super::long::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
+use super::chunked::{self, MARK, MAX_JOB_PARTS, MAX_PARTS};
 
 /// The name of the note that says that a repository or folder wants a login.
 pub(super) const CLOSED: &str = "closed";
@@ -53,9 +53,9 @@ pub(crate) struct Topic {
 
 /// How long ago a source last refused a caller without a login, if ever.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Closure(Option<Duration>);
+pub(crate) struct RefusalAge(Option<Duration>);
 
-impl Closure {
+impl RefusalAge {
     pub(crate) const fn of(refusal: &Note) -> Self {
         Self(Some(refusal.age))
     }
@@ -162,9 +162,9 @@ impl Topic {
     }
 
     /// Looks for the refusal with this name.
-    pub(crate) async fn closure(&self, name: &str, reach: Reach) -> Closure {
+    pub(crate) async fn closure(&self, name: &str, reach: Reach) -> RefusalAge {
         let note = self.find(name, reach).await.youngest;
-        Closure(note.filter(|it| it.text != REOPENED).map(|it| it.age))
+        RefusalAge(note.filter(|it| it.text != REOPENED).map(|it| it.age))
     }
 
     /// The note that counts: a job's, unless this host has asked the source since. Without a job, the youngest.
@@ -181,7 +181,7 @@ impl Topic {
         if !first.text.starts_with(MARK) {
             return Some(first.text.clone());
         }
-        let names = long::part_names(&first.text)?;
+        let names = chunked::part_names(&first.text)?;
         let join = async |reach| -> Option<String> {
             let parts = self.find_all(&names, reach).await;
             parts
@@ -193,7 +193,7 @@ impl Topic {
             None if names.len() <= MAX_PARTS => join(Reach::Wide).await,
             packed => packed,
         };
-        long::unpack(&packed?, max_bytes)
+        chunked::unpack(&packed?, max_bytes)
     }
 
     /// Writes texts by their names, for all members. One that is too long is left out.
@@ -301,7 +301,7 @@ fn notes_of((name, text): (String, String), max_parts: usize) -> Option<Vec<(Str
         (name, note)
     };
     Some(
-        long::divide(name, text, max_parts)?
+        chunked::divide(name, text, max_parts)?
             .into_iter()
             .map(travelling)
             .collect(),

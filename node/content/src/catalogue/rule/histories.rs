@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Choice, Claim, JOB_STEP, Stock, lacking_of_usual, remembered};
+use super::{Availability, Choice, Claim, JOB_STEP, lacking_of_usual, remembered};
 
 const HOSTS: usize = 3;
 const STEPS: usize = 50;
@@ -258,7 +258,7 @@ fn a_client_wants_what_was_enough_before() {
         (("a", "XYZ", ""), ("aW", "X", ""), 2),
         (("a", "W", ""), ("a", "W", "aW"), 1),
     ] {
-        let stocks = [later, earlier].map(|(available, lacking, pinned)| Stock {
+        let stocks = [later, earlier].map(|(available, lacking, pinned)| Availability {
             available: paths(available),
             lacking: paths(lacking),
             bytes: available

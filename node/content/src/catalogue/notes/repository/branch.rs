@@ -18,19 +18,19 @@ use dfnode_tracker::Extent;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::closures::Closures;
-use super::stock::Search;
+use super::anonymous_refusals::AnonymousRefusals;
+use super::availability::SearchDepth;
 use super::{Record, Repository, text};
 use crate::Selection;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, Known, words};
+use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, KnownVersions, words};
 use crate::catalogue::notes::tree::{Tree, folders_of};
 use crate::catalogue::rule::{self, Choice, Claim};
 use crate::target::key_of_place;
 
 /// The files that a caller wants.
 #[derive(Clone, Copy)]
-pub enum Wanted<'a> {
+pub enum WantedFiles<'a> {
     /// The file at the place, from any commit.
     File,
     /// These files of the folder at the place.
@@ -54,7 +54,7 @@ fn plain_commits(note: &Note) -> Vec<(String, Note)> {
 }
 
 /// While there is a job, only this host's own requests move a branch.
-fn counting(known: &Known) -> Vec<Claim> {
+fn counting(known: &KnownVersions) -> Vec<Claim> {
     let mut claims = known.counting(!known.has_job());
     // A member may have written the commit.
     claims.retain(|it| is_hash(&it.version));
@@ -95,7 +95,7 @@ impl Repository {
         }
     }
 
-    pub(super) async fn known(&self, closure: Closures, reach: Reach) -> Known {
+    pub(super) async fn known(&self, closure: AnonymousRefusals, reach: Reach) -> KnownVersions {
         let claims = self.claims();
         let mut names = claims.parts.clone();
         names.push(self.earlier_name());
@@ -128,7 +128,11 @@ impl Repository {
     }
 
     /// What the branch means to a caller.
-    pub(super) async fn meaning(&self, wanted: Wanted<'_>, search: Search) -> Option<Meaning> {
+    pub(super) async fn meaning(
+        &self,
+        wanted: WantedFiles<'_>,
+        search: SearchDepth,
+    ) -> Option<Meaning> {
         let mut known = self.known(search.closure, Reach::Here).await;
         if !known.has_job() {
             known = self.known(search.closure, search.reach).await;
@@ -141,7 +145,9 @@ impl Repository {
     /// Whether any host has seen the branch at a later commit, even one whose word does not move the branch.
     #[dfnode_base::compiled_once]
     pub async fn has_moved_past(&self, commit: &str) -> bool {
-        let known = self.known(Closures::default(), Reach::Keepers).await;
+        let known = self
+            .known(AnonymousRefusals::default(), Reach::Keepers)
+            .await;
         let claims = rule::in_order(&known.counting(true));
         claims.first().is_some_and(|it| it.version != commit)
     }
@@ -156,18 +162,18 @@ impl Repository {
     async fn choose(
         &self,
         claims: &[Claim],
-        wanted: Wanted<'_>,
-        search: Search,
+        wanted: WantedFiles<'_>,
+        search: SearchDepth,
     ) -> Option<Meaning> {
         let mut choice = Choice::among(claims).without(|commit| self.is_blocked(commit));
         let takes_on_trust = !claims.iter().any(|it| it.is_pinned);
         while let Some(claim) = choice.open() {
             let paths = match wanted {
-                Wanted::File => Some([self.place.path.clone()].into()),
-                Wanted::Selected(selection) => {
+                WantedFiles::File => Some([self.place.path.clone()].into()),
+                WantedFiles::Selected(selection) => {
                     self.selected(&claim.version, selection, search).await
                 }
-                Wanted::Unstated => {
+                WantedFiles::Unstated => {
                     let examining =
                         self.lacking_for_client(&choice.candidates, takes_on_trust, search);
                     let all = Box::pin(examining).await;
@@ -195,7 +201,7 @@ impl Repository {
         &self,
         commit: &str,
         selection: &Selection,
-        search: Search,
+        search: SearchDepth,
     ) -> Option<BTreeSet<String>> {
         let mut paths = self.paths(commit, search).await?;
         paths.retain(|path| {
@@ -212,7 +218,7 @@ impl Repository {
         &self,
         candidates: &[Claim],
         takes_on_trust: bool,
-        search: Search,
+        search: SearchDepth,
     ) -> Vec<Option<usize>> {
         let catalogue = Catalogue::of(&self.notes.node);
         let mut listings = Vec::new();
@@ -253,7 +259,7 @@ impl Repository {
     pub(super) async fn saw(&self, commit: &str) {
         let top = self.with_path("");
         let closure = self.closures(Reach::Here).await;
-        let search = Search {
+        let search = SearchDepth {
             closure,
             reach: Reach::Keepers,
             asks_members: false,
@@ -275,7 +281,7 @@ impl Repository {
                     listed.list_once(&commit, search).await;
                 }));
                 meant = top
-                    .choose(&claims, Wanted::Unstated, search)
+                    .choose(&claims, WantedFiles::Unstated, search)
                     .await
                     .map(|it| it.version);
                 earlier.extend(meant.clone().map(|it| (it, 2_u64)));
@@ -305,7 +311,7 @@ impl Repository {
     }
 
     /// Lists a commit that nobody has listed, because only that tells whether the cluster has all of it.
-    pub(super) async fn list_once(&self, commit: &str, search: Search) -> Option<()> {
+    pub(super) async fn list_once(&self, commit: &str, search: SearchDepth) -> Option<()> {
         if is_hash(commit)
             && self
                 .listing(commit, search.closure, search.reach)
@@ -334,7 +340,9 @@ impl Repository {
         let name = self.branch_name(&self.place.path);
         let mut texts = vec![plain(name, &Record::Commit(commit.to_owned()))];
         if self.is_branch() {
-            let known = self.known(Closures::default(), Reach::Keepers).await;
+            let known = self
+                .known(AnonymousRefusals::default(), Reach::Keepers)
+                .await;
             texts.extend(self.claims().for_job(&known, commit));
         }
         texts

@@ -1,7 +1,7 @@
 //! Keeps track of which files of a job are public.
 //!
 //! A job's notes are never written again, so a *check* says which of them still count. It is the result of a
-//! [survey](super::survey). A job carries its first check, and a refusal makes a further one necessary. The jobs of
+//! [survey](super::public_files). A job carries its first check, and a refusal makes a further one necessary. The jobs of
 //! releases up to 0.5.0 have none, and all their files count until they are checked or the hub refuses one.
 
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::closures::{AnswerTime, Closures, LISTED, MIN_REFUSAL_AGE};
+use super::anonymous_refusals::{AnonymousRefusals, AnswerTime, LISTED, MIN_REFUSAL_AGE};
+use super::file_set::Positions;
 use super::job_listing::{JobListing, NotedListing};
-use super::positions::Positions;
-use super::survey::Survey;
+use super::public_files::PublicFiles;
 use super::{Repository, text};
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
 use crate::catalogue::notes::topic::key_of;
@@ -66,7 +66,7 @@ fn check_name(id: &str) -> String {
 }
 
 /// The notes of a `survey` of the listing with this `id`.
-fn texts_of(survey: &Survey, id: &str) -> Vec<(String, String)> {
+fn texts_of(survey: &PublicFiles, id: &str) -> Vec<(String, String)> {
     let public = survey.public.iter().copied().collect();
     let time = survey.closures.time_of(survey.began);
     let mut texts = vec![text(
@@ -83,7 +83,12 @@ fn texts_of(survey: &Survey, id: &str) -> Vec<(String, String)> {
 
 impl Repository {
     #[dfnode_base::compiled_once]
-    async fn state(&self, noted: &NotedListing, closures: Closures, reach: Reach) -> State {
+    async fn state(
+        &self,
+        noted: &NotedListing,
+        closures: AnonymousRefusals,
+        reach: Reach,
+    ) -> State {
         let name = check_name(&noted.id);
         let here = self.topic.find(&name, Reach::Here).await.youngest;
         let state = self.read_check(here.as_ref(), closures).await;
@@ -111,7 +116,7 @@ impl Repository {
         self.read_check(found.as_ref(), closures).await
     }
 
-    async fn read_check(&self, note: Option<&Note>, closures: Closures) -> State {
+    async fn read_check(&self, note: Option<&Note>, closures: AnonymousRefusals) -> State {
         let Some(note) = note else {
             return State::Unchecked;
         };
@@ -132,7 +137,7 @@ impl Repository {
         &self,
         noted: &NotedListing,
         at: usize,
-        closures: Closures,
+        closures: AnonymousRefusals,
         reach: Reach,
     ) -> bool {
         match self.state(noted, closures, reach).await {
@@ -146,7 +151,7 @@ impl Repository {
     pub(crate) async fn for_public_job(
         &self,
         listing: &JobListing,
-        survey: &Survey,
+        survey: &PublicFiles,
     ) -> Option<Vec<JobNote>> {
         let Some(example) = survey.example.clone() else {
             return Some(Vec::new());

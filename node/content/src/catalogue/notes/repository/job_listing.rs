@@ -6,8 +6,8 @@ use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{File, Place};
 
 use super::{FILES, Record, Repository, text};
-use crate::catalogue::notes::long;
-use crate::catalogue::notes::topic::Closure;
+use crate::catalogue::notes::chunked;
+use crate::catalogue::notes::topic::RefusalAge;
 use crate::catalogue::notes::tree::{Item, Tree, folders_of};
 
 /// The files of a longer listing get no notes of their own, which would push all others out.
@@ -130,7 +130,7 @@ impl JobListing {
     /// The [id](NotedListing::id) that it will have. `None` if it is too long for a job.
     pub(super) fn id(&self) -> Option<String> {
         let (name, text) = self.text();
-        let (name, first) = long::divide(name, text, long::MAX_JOB_PARTS)?.pop()?;
+        let (name, first) = chunked::divide(name, text, chunked::MAX_JOB_PARTS)?.pop()?;
         Some(id_of(&name, &first))
     }
 }
@@ -166,7 +166,7 @@ impl Repository {
         let name = self.file_name(commit);
         if let Some(note) = self.topic.find(&name, Reach::Here).await.of_job
             && let Some(Record::File(file)) =
-                self.record(Some(note.clone()), Closure::default()).await
+                self.record(Some(note.clone()), RefusalAge::default()).await
         {
             let (place, id) = (
                 self.place.at(commit, &self.place.path),

@@ -9,8 +9,8 @@ use dfnode_source::hubs::{Grant, Place};
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::closures::Closures;
-use super::stock::Search;
+use super::anonymous_refusals::AnonymousRefusals;
+use super::availability::SearchDepth;
 use super::{Record, Repository, text};
 use crate::catalogue::notes::state::Publicity;
 use crate::catalogue::notes::topic::{Key, RENEWAL, key_of};
@@ -44,7 +44,7 @@ impl Repository {
             .is_not_within(RENEWAL)
     }
 
-    async fn is_noted(&self, commit: &str, closures: Closures) -> bool {
+    async fn is_noted(&self, commit: &str, closures: AnonymousRefusals) -> bool {
         let found = self.file_at(commit, closures, Reach::Keepers).await;
         matches!(found, Some((Some(_), _)))
     }
@@ -82,7 +82,7 @@ impl Repository {
 
     /// When the hub was asked, if it gives the file at the place in `commit` to anybody. It is not asked if the notes
     /// say so already, except for one file a minute.
-    async fn find_public(&self, commit: &str, closures: Closures) -> Option<Instant> {
+    async fn find_public(&self, commit: &str, closures: AnonymousRefusals) -> Option<Instant> {
         let (notes, key) = (&self.notes, self.revision_key(commit));
         let file = self.place.at(commit, &self.place.path);
         let _turn = notes.turns.enter(key).await;
@@ -183,7 +183,7 @@ impl Repository {
                 .is_noted(commit, self.closures(Reach::Keepers).await)
                 .await
         {
-            let search = Search {
+            let search = SearchDepth {
                 closure,
                 reach: Reach::Keepers,
                 asks_members: false,

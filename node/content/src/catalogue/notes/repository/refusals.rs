@@ -1,4 +1,4 @@
-//! Ends [kept access](super::kept) when a hub refuses a token. Every response to this host's requests passes here.
+//! Ends [kept access](super::kept_access) when a hub refuses a token. Every response to this host's requests passes here.
 //!
 //! Each pin that keeps access carries a list of its repositories under the name of their hub's server. If the hub
 //! refuses to let a token read one of them, that token's access to it ends. Any other refusal may mean one of them
@@ -52,7 +52,7 @@ struct Entry {
 
 /// What a response says about the token of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sign {
+enum TokenStatus {
     Refusal,
     /// A hub denies to strangers that a private repository exists, and only Hugging Face says what it has not found.
     Absence {
@@ -60,7 +60,7 @@ enum Sign {
     },
 }
 
-impl Sign {
+impl TokenStatus {
     fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
         let code = headers.get("x-error-code").and_then(|it| it.to_str().ok());
         match (classify(status, headers), code) {
@@ -138,7 +138,7 @@ fn caller_of(attempt: &LoginAttempt, place: &Place) -> Option<Fetch> {
 async fn consequences(
     notes: &Arc<Notes>,
     attempt: &LoginAttempt,
-    sign: Sign,
+    sign: TokenStatus,
     may_ask: bool,
 ) -> Vec<BoxFuture<'static, ()>> {
     let Ok(url) = attempt.uri.to_string().parse() else {
@@ -158,11 +158,11 @@ async fn consequences(
         }
         let caller = caller_of(attempt, &repository.place)?;
         let token = Token::of(&caller)?;
-        if names_one && sign == Sign::Refusal {
+        if names_one && sign == TokenStatus::Refusal {
             return Some(async move { repository.write_refusal(&token).await }.boxed());
         }
-        let is_outage =
-            sign == Sign::Absence { is_plain: true } && repository.place.hub == Hub::HuggingFace;
+        let is_outage = sign == TokenStatus::Absence { is_plain: true }
+            && repository.place.hub == Hub::HuggingFace;
         let path = ending_in_file(&url);
         (may_ask && !is_outage)
             .then(|| async move { repository.ask_again(&caller, &path).await }.boxed())
@@ -201,7 +201,7 @@ impl RefusalListener for Notes {
         headers: &HeaderMap,
     ) -> BoxFuture<'static, ()> {
         let (sign, may_ask) = (
-            Sign::of(status, headers),
+            TokenStatus::of(status, headers),
             IS_ASKING.try_with(|()| ()).is_err(),
         );
         let is_noted = NOTES_DENIALS.try_with(|()| ()).is_ok();
@@ -209,7 +209,7 @@ impl RefusalListener for Notes {
             let Some(sign) = sign else { return };
             let all = match attempt.login {
                 Some(_) => consequences(&self, &attempt, sign, may_ask).await,
-                None if sign == Sign::Refusal && !is_noted => {
+                None if sign == TokenStatus::Refusal && !is_noted => {
                     Vec::from_iter(public_consequence(&self, &attempt))
                 }
                 None => return,

@@ -15,7 +15,7 @@ const MAX_ROUND_FILES: usize = 8192;
 
 /// A listing under way.
 #[derive(Debug)]
-pub struct Rounds<'a> {
+pub struct PagedListing<'a> {
     base: Arc<Fetch>,
     /// `None` after the last round.
     walk: Option<Walk<'a>>,
@@ -23,7 +23,7 @@ pub struct Rounds<'a> {
     files: usize,
 }
 
-impl<'a> Rounds<'a> {
+impl<'a> PagedListing<'a> {
     /// Returns `None` unless `base` names a folder of a store, whose listing has no loops and is in order.
     pub fn of(base: &Fetch, selection: &'a Selection) -> Option<Self> {
         (is_in_store(&base.url) && base.url.path().ends_with('/')).then(|| Self {

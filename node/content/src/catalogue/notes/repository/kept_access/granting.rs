@@ -19,11 +19,11 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::term::{Pin, TERM, Term};
+use super::term::{AccessTerm, Pin, TERM};
 use super::token::{Scope, Verdicts};
 use crate::catalogue::notes::repository::job_listing::JobListing;
 use crate::catalogue::notes::repository::{Repository, lag_ms, text};
-use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, Tally};
+use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, TokenProgress};
 use crate::catalogue::notes::topic::key_of;
 
 /// A host notes a grant again after this part of the pin's time, and at least once a minute.
@@ -233,13 +233,13 @@ impl Repository {
         let pin = reader.pin;
         let (all, listing) = (self.notes.tallies.lock(), &pin.files.listing);
         let key = key_of((self.hashes_of(reader.token), &pin.files.id));
-        let is_usable = |it: &Arc<Mutex<Tally>>| {
+        let is_usable = |it: &Arc<Mutex<TokenProgress>>| {
             let since = it.lock().since;
             !reader.known.has_refusal_since(since) && since.elapsed().as_secs() < pin.term.seconds
         };
         let tally = all.get(&key).filter(is_usable).unwrap_or_else(|| {
             let lacking = listing.held().collect();
-            Arc::new(Mutex::new(Tally {
+            Arc::new(Mutex::new(TokenProgress {
                 since: asked,
                 since_unix_ms: unix_millis().saturating_sub(lag_ms(asked)),
                 lacking,
@@ -319,7 +319,7 @@ impl Repository {
                 is_ungated = self.notes.is_ungated(&request, sample).await;
             }
         }
-        let term = Term {
+        let term = AccessTerm {
             seconds: pin.seconds,
             series,
             sample: (sample.revision.clone(), sample.path.clone()),

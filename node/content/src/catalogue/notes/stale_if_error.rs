@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::folder;
-use super::meaning::page_of;
-use super::repository::{AFRESH, Recalled, Repository, Wanted};
+use super::repository::{AFRESH, NotedFile, Repository, WantedFiles};
+use super::resolution::page_of;
 use super::state::Notes;
 use super::topic::key_of;
 use super::tree::Tree;
@@ -35,7 +35,7 @@ const HUB_WAIT: Wait = Wait {
 
 /// Which notes may answer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Allowed {
+enum UsableNotes {
     None,
     /// Only the notes of files that a current job holds. Other files may have left the cluster, so for them it is worth
     /// retrying the source.
@@ -43,7 +43,7 @@ enum Allowed {
     All,
 }
 
-impl Allowed {
+impl UsableNotes {
     /// A hub that has left a question unanswered is not worth retries.
     fn after(self, lapse: Option<Lapse>, request: &Fetch) -> Self {
         if lapse == Some(Lapse::Down) && !request.is_background() {
@@ -106,21 +106,21 @@ impl Notes {
             is_paused,
         }: Attempt<'_>,
         place: &Place,
-    ) -> Allowed {
+    ) -> UsableNotes {
         let key = key_of((&place.endpoint, place.name(), &request.cacert));
         if request.is_background() {
-            Allowed::None
+            UsableNotes::None
         } else if failures == RETRY_PAUSES.len() {
             if is_ordinary(request) {
                 self.down.insert(key, ());
             }
-            Allowed::All
+            UsableNotes::All
         } else if request.max_age == Some(Duration::ZERO) {
-            Allowed::None
+            UsableNotes::None
         } else if is_paused || self.down.has(&key) {
-            Allowed::All
+            UsableNotes::All
         } else {
-            Allowed::Held
+            UsableNotes::Held
         }
     }
 
@@ -161,12 +161,12 @@ impl Notes {
         request: &Fetch,
         place: &Place,
         question: Question,
-    ) -> Result<Result<File, SourceFailure>, Recalled> {
+    ) -> Result<Result<File, SourceFailure>, NotedFile> {
         Box::pin(self.ask_file(
             request,
             place,
             question,
-            Allowed::All,
+            UsableNotes::All,
             Self::wait_of_clients(),
         ))
         .await
@@ -186,14 +186,14 @@ impl Notes {
         request: &Fetch,
         place: &Place,
         question: Question,
-        allowed: Allowed,
+        allowed: UsableNotes,
         wait: Wait,
-    ) -> Result<Result<File, SourceFailure>, Recalled> {
+    ) -> Result<Result<File, SourceFailure>, NotedFile> {
         let (asked, asking) = (Instant::now(), self.authorize(request, place, question));
         let Some(repository) = self.repository(request, place) else {
             return Ok(asking.await.map(|it| it.file));
         };
-        let recall = |allowed: Allowed, lapse: Option<Lapse>| {
+        let recall = |allowed: UsableNotes, lapse: Option<Lapse>| {
             Box::pin(recall_file(&repository, request, allowed, lapse))
         };
         let answer = self
@@ -210,7 +210,7 @@ impl Notes {
             && !request.is_background()
             && Box::pin(repository.knows_file(request)).await
             && self.is_hub_replaced(request, place).await
-            && let Some(recalled) = recall(Allowed::All, None).await
+            && let Some(recalled) = recall(UsableNotes::All, None).await
         {
             return Err(recalled);
         }
@@ -240,15 +240,15 @@ impl Notes {
         attempt: Attempt<'_>,
     ) -> Result<Page, SourceFailure> {
         let (request, place, read) = (attempt.request, &repository.place, probe(attempt.request));
-        let recall = |allowed: Allowed, lapse: Option<Lapse>| {
+        let recall = |allowed: UsableNotes, lapse: Option<Lapse>| {
             let repository = &repository;
             Box::pin(async move {
-                if allowed == Allowed::None {
+                if allowed == UsableNotes::None {
                     return None;
                 }
                 let repository = repository.for_caller(request, lapse).await;
                 let all = Selection::default();
-                let (commit, tree, _) = repository.recall_tree(Wanted::Selected(&all)).await?;
+                let (commit, tree, _) = repository.recall_tree(WantedFiles::Selected(&all)).await?;
                 if !allowed.takes(repository.is_in_job(&commit).await) {
                     return None;
                 }
@@ -281,7 +281,7 @@ impl Notes {
                 }));
             }
             Err(SourceFailure::NotFound) => {
-                if let Some(page) = recall(Allowed::All, None).await
+                if let Some(page) = recall(UsableNotes::All, None).await
                     && self.is_hub_replaced(request, place).await
                 {
                     return Ok(page);
@@ -352,23 +352,23 @@ impl Notes {
 async fn recall_file(
     repository: &Repository,
     request: &Fetch,
-    allowed: Allowed,
+    allowed: UsableNotes,
     lapse: Option<Lapse>,
-) -> Option<Recalled> {
-    if allowed == Allowed::None {
+) -> Option<NotedFile> {
+    if allowed == UsableNotes::None {
         return None;
     }
     let repository = repository.for_caller(request, lapse).await;
-    if allowed != Allowed::All {
+    if allowed != UsableNotes::All {
         let here = repository
-            .recall_file(Wanted::Unstated, Reach::Here)
+            .recall_file(WantedFiles::Unstated, Reach::Here)
             .await?;
         if !allowed.takes(here.is_held) {
             return None;
         }
     }
     let recalled = repository
-        .recall_file(Wanted::Unstated, Reach::Wide)
+        .recall_file(WantedFiles::Unstated, Reach::Wide)
         .await?;
     let Some(file) = &recalled.file else {
         return Some(recalled);

@@ -14,7 +14,7 @@ pub(super) const TERM: &str = "keeps access";
 const MAX_TERM_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Term {
+pub(super) struct AccessTerm {
     pub(super) seconds: u64,
     /// Pins that overlap in time have the same. A grant counts only in its series, because nobody notes refusals
     /// between two series.
@@ -26,7 +26,7 @@ pub(super) struct Term {
     pub(super) is_ungated: Option<bool>,
 }
 
-impl Term {
+impl AccessTerm {
     /// Whether its pin is of release 0.5.0, whose acceptances count for all its files.
     pub(super) const fn is_old(&self) -> bool {
         self.is_ungated.is_none()
@@ -48,7 +48,7 @@ impl Term {
 
 /// A pin that keeps access.
 pub(super) struct Pin {
-    pub(super) term: Term,
+    pub(super) term: AccessTerm,
     pub(super) files: NotedListing,
 }
 
@@ -76,11 +76,11 @@ impl Pin {
 impl Repository {
     /// The terms of the current pins.
     #[dfnode_base::compiled_once]
-    pub(super) async fn terms(&self) -> Vec<Term> {
+    pub(super) async fn terms(&self) -> Vec<AccessTerm> {
         let mut terms = Vec::new();
         for note in self.topic.find(TERM, Reach::Here).await.of_pins {
             let json = self.topic.whole(&note, MAX_TERM_BYTES).await;
-            terms.extend(json.and_then(|it| serde_json::from_str::<Term>(&it).ok()));
+            terms.extend(json.and_then(|it| serde_json::from_str::<AccessTerm>(&it).ok()));
         }
         terms.sort_by_key(|it| it.series);
         terms
@@ -120,7 +120,7 @@ mod tests {
                 false,
             ),
         ] {
-            let term: Term = serde_json::from_str(stored).unwrap();
+            let term: AccessTerm = serde_json::from_str(stored).unwrap();
             assert_eq!(serde_json::to_string(&term).unwrap(), stored);
             assert_eq!(term.is_old(), is_old);
         }

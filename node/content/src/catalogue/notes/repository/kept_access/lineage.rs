@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::term::Pin;
 use super::token::Scope;
-use crate::catalogue::notes::repository::positions::Positions;
+use crate::catalogue::notes::repository::file_set::Positions;
 use crate::catalogue::notes::repository::{JobListing, Repository, text};
 
 /// The limit on the earlier pins that one pin remembers, and on their note. The oldest are left out.

@@ -7,17 +7,17 @@ use dfnode_node::notes::Reach;
 use dfnode_node::ops::Sought;
 use dfnode_source::hubs::{File, Place};
 
-use super::closures::Closures;
-use super::{FILES, Record, Repository, Wanted};
+use super::anonymous_refusals::AnonymousRefusals;
+use super::{FILES, Record, Repository, WantedFiles};
 use crate::Selection;
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::tree::folders_of;
-use crate::catalogue::rule::{Claim, Stock};
+use crate::catalogue::rule::{Availability, Claim};
 
 /// How far a search goes.
 #[derive(Clone, Copy)]
-pub(super) struct Search {
-    pub(super) closure: Closures,
+pub(super) struct SearchDepth {
+    pub(super) closure: AnonymousRefusals,
     /// Who is asked for notes.
     pub(super) reach: Reach,
     /// Whether members are asked which files they have.
@@ -26,7 +26,11 @@ pub(super) struct Search {
 
 impl Repository {
     /// The paths in the listing of `commit` around the place. That of a folder whose files are not listed ends in `/`.
-    pub(super) async fn paths(&self, commit: &str, search: Search) -> Option<BTreeSet<String>> {
+    pub(super) async fn paths(
+        &self,
+        commit: &str,
+        search: SearchDepth,
+    ) -> Option<BTreeSet<String>> {
         let (tree, rest) = self
             .any_listing(commit, search.closure, search.reach)
             .await?;
@@ -48,10 +52,10 @@ impl Repository {
         claim: &Claim,
         paths: BTreeSet<String>,
         takes_on_trust: bool,
-        search: Search,
-    ) -> Stock {
+        search: SearchDepth,
+    ) -> Availability {
         let commit = claim.version.as_str();
-        let mut stock = Stock::default();
+        let mut stock = Availability::default();
         // Each file, and whether it counts as available if some members cannot be asked.
         let mut files = BTreeMap::new();
         let mut unknown = Vec::new();
@@ -144,12 +148,12 @@ impl Repository {
     /// Whether this host has all that the folder at the place would mean, if that is listed.
     pub(crate) async fn is_here(&self) -> Option<bool> {
         let all = Selection::default();
-        let search = Search {
+        let search = SearchDepth {
             closure: self.closures(Reach::Keepers).await,
             reach: Reach::Keepers,
             asks_members: false,
         };
-        let meaning = Box::pin(self.would_mean(Wanted::Selected(&all))).await?;
+        let meaning = Box::pin(self.would_mean(WantedFiles::Selected(&all))).await?;
         let mut paths = self.paths(&meaning.version, search).await?;
         paths.retain(|path| path.starts_with(&self.place.path));
         let claim = Claim::after(&[], &meaning.version);

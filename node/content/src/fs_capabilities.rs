@@ -34,7 +34,7 @@ const PASSING: [Errno; 6] = [
 /// What a file system can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-pub struct Abilities {
+pub struct FsCapabilities {
     /// It has symbolic links.
     pub links: bool,
     /// It renames files.
@@ -49,7 +49,7 @@ pub struct Abilities {
     pub fine_times: bool,
 }
 
-impl Abilities {
+impl FsCapabilities {
     /// What is assumed of a folder that is full, fails or accepts no files. The real write then reports why it fails.
     const USUAL: Self = Self {
         links: true,
@@ -62,7 +62,7 @@ impl Abilities {
 
     /// The abilities of the file system of `folder`. The first call tries them there, with empty hidden files.
     pub fn of(folder: &Path) -> Self {
-        static KNOWN: Mutex<BTreeMap<u64, Abilities>> = Mutex::new(BTreeMap::new());
+        static KNOWN: Mutex<BTreeMap<u64, FsCapabilities>> = Mutex::new(BTreeMap::new());
         let Ok(device) = fs::metadata(folder).map(|it| it.dev()) else {
             return Self::USUAL;
         };
@@ -227,7 +227,7 @@ mod tests {
     fn a_reminder_that_can_be_removed_means_nothing() {
         let folder = tempfile::tempdir().unwrap();
         create_with_odd_time(&folder.path().join(REMINDER)).unwrap();
-        assert!(Abilities::try_in(folder.path()).unwrap().renames);
+        assert!(FsCapabilities::try_in(folder.path()).unwrap().renames);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 }

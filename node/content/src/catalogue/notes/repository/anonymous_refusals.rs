@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{Repository, lag_ms, text};
 use crate::catalogue::notes::refusal_id::{RefusalId, covers, latest};
-use crate::catalogue::notes::topic::{CLOSED, Closure, MAX_TRANSIT, REOPENED, Topic, key_of};
+use crate::catalogue::notes::topic::{CLOSED, MAX_TRANSIT, REOPENED, RefusalAge, Topic, key_of};
 
 /// The name of the refusal in the topic that all spellings of a repository share.
 const REFUSAL: &str = "refusal";
@@ -75,17 +75,17 @@ pub(super) struct AnswerTime {
 
 /// What the last refusal has ended.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Closures {
+pub(super) struct AnonymousRefusals {
     /// For branches, listings and absent files.
-    pub(super) names: Closure,
+    pub(super) names: RefusalAge,
     /// For the right to read a file.
-    pub(super) files: Closure,
+    pub(super) files: RefusalAge,
     refusal: Refusal,
     /// Whether members were asked for it. They may then have later answers too.
     pub(super) asks_keepers: bool,
 }
 
-impl Closures {
+impl AnonymousRefusals {
     pub(super) const fn id(&self) -> Option<RefusalId> {
         self.refusal.id
     }
@@ -127,7 +127,7 @@ impl Repository {
     }
 
     #[dfnode_base::compiled_once]
-    pub(super) async fn closures(&self, reach: Reach) -> Closures {
+    pub(super) async fn closures(&self, reach: Reach) -> AnonymousRefusals {
         let (names, common) = ([CLOSED, LISTED].map(str::to_owned), self.in_any_spelling());
         let common_names = [REFUSAL.to_owned(), self.refusal_name()];
         let (mut own, mut found) = tokio::join!(
@@ -152,11 +152,11 @@ impl Repository {
             .filter(|it| it.text != REOPENED)
             .collect();
         let Some(last) = &latest(&notes, id_of) else {
-            return Closures::default();
+            return AnonymousRefusals::default();
         };
-        let mut closures = Closures {
-            names: Closure::of(last),
-            files: Closure::of(last),
+        let mut closures = AnonymousRefusals {
+            names: RefusalAge::of(last),
+            files: RefusalAge::of(last),
             refusal: Refusal::read(last),
             asks_keepers: reach != Reach::Here,
         };
@@ -169,7 +169,7 @@ impl Repository {
         if listed.any(|note| {
             serde_json::from_str(&note.text).is_ok_and(|time| closures.precede(note, time))
         }) {
-            closures.names = Closure::default();
+            closures.names = RefusalAge::default();
         }
         closures
     }
@@ -185,13 +185,13 @@ impl Repository {
     }
 
     /// Adds to `closures` a later refusal of only the file at the place.
-    pub(super) async fn for_file(&self, mut closures: Closures) -> Closures {
+    pub(super) async fn for_file(&self, mut closures: AnonymousRefusals) -> AnonymousRefusals {
         let found = self
             .in_any_spelling()
             .find(&self.refusal_name(), Reach::Here)
             .await;
         if let Some(note) = found.youngest.filter(|it| closures.files.spares(it)) {
-            (closures.files, closures.refusal.id) = (Closure::of(&note), None);
+            (closures.files, closures.refusal.id) = (RefusalAge::of(&note), None);
         }
         closures
     }
@@ -200,7 +200,7 @@ impl Repository {
     pub(super) async fn is_new_refusal(
         &self,
         commit: &str,
-        closures: Closures,
+        closures: AnonymousRefusals,
         reach: Reach,
     ) -> bool {
         self.is_folder()
@@ -219,7 +219,11 @@ impl Repository {
 
     /// Writes on this host a refusal of `paths` that follows the one in `closures`. Returns whether none has come between.
     #[dfnode_base::compiled_once]
-    pub(super) async fn write_closure(&self, closures: &mut Closures, paths: &[String]) -> bool {
+    pub(super) async fn write_closure(
+        &self,
+        closures: &mut AnonymousRefusals,
+        paths: &[String],
+    ) -> bool {
         let common = self.in_any_spelling();
         let _turn = self
             .notes
@@ -303,10 +307,10 @@ mod tests {
     #[test]
     fn an_answer_counts_from_its_question() {
         let stored = r#"{"id":[[1,7],[null,null]],"paths":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}"#;
-        let closures = Closures {
-            files: Closure::of(&aged(3100)),
+        let closures = AnonymousRefusals {
+            files: RefusalAge::of(&aged(3100)),
             refusal: serde_json::from_str(stored).unwrap(),
-            ..Closures::default()
+            ..AnonymousRefusals::default()
         };
         for (time, expected) in [
             (r#"{"after":null,"lag_ms":49}"#, true),

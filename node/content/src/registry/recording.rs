@@ -18,14 +18,15 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::images::{
-    Content, Place, RECHECK_AGE, REGISTRY_NOTE, Record, Sighting, closed_note, for_all_note,
+    Content, NoteKey, ObservedResponse, RECHECK_AGE, REGISTRY_NOTE, Record, closed_note,
+    for_all_note,
 };
 use super::publicity::{Access, ask};
 use super::tag::Tag;
 use super::{ContentPath, Registries};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::HAS_CLAIM;
-use crate::catalogue::notes::topic::{Closure, answer_in};
+use crate::catalogue::notes::topic::{RefusalAge, answer_in};
 use crate::image::ImageName;
 use crate::upstream::credential::remove_login;
 use crate::upstream::head;
@@ -79,7 +80,7 @@ fn queue(
     is_denied: bool,
 ) {
     let path = ContentPath::of(request.uri().path());
-    let Some(place) = path.and_then(|path| Place::of(request, path)) else {
+    let Some(place) = path.and_then(|path| NoteKey::of(request, path)) else {
         return;
     };
     if path.is_some_and(|it| it.is_tag())
@@ -98,7 +99,7 @@ fn queue(
     request.headers_mut().insert(USER_AGENT, agent);
     let pending = &Catalogue::of(&registries.client.node).pending;
     let pending_note = given.as_ref().map(|_| pending.add(origin, &place.name));
-    let sighting = Sighting {
+    let sighting = ObservedResponse {
         pending_note: pending_note.map(Arc::new),
         place,
         request,
@@ -113,7 +114,7 @@ fn queue(
 }
 
 /// Queues a sighting again whose question has got no answer.
-fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: Sighting) {
+fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: ObservedResponse) {
     let Some(&pause) = RETRY_PAUSES.get(sighting.retries) else {
         info!(registry = %origin.authority, path = sighting.request.uri().path(), "the registry has not said whether this is public, which matters during an outage");
         return;
@@ -127,7 +128,7 @@ fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: Sighting) 
     }));
 }
 
-fn add(registries: &Arc<Registries>, origin: &Origin, sighting: Sighting) {
+fn add(registries: &Arc<Registries>, origin: &Origin, sighting: ObservedResponse) {
     if registries.images.add(origin, sighting) {
         registries
             .client
@@ -191,12 +192,12 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
     };
     let mut searched = Duration::ZERO;
     while let Some(sightings) = next_batch(searched).await {
-        let has_denial = sightings.iter().any(Sighting::is_anonymous_denial);
+        let has_denial = sightings.iter().any(ObservedResponse::is_anonymous_denial);
         let deadline = async {
             if !has_denial {
                 let images = &registries.images;
                 images
-                    .wait_for_refusal(origin, Sighting::is_anonymous_denial)
+                    .wait_for_refusal(origin, ObservedResponse::is_anonymous_denial)
                     .await;
             }
             sleep(DENIAL_TIMEOUT).await;
@@ -223,7 +224,7 @@ fn pause(peers: u64, random: u64) -> Duration {
 async fn note(
     registries: &Arc<Registries>,
     origin: &Origin,
-    sightings: Vec<Sighting>,
+    sightings: Vec<ObservedResponse>,
     deadline: &Deadline<'_>,
 ) -> Duration {
     // A refusal of one client must not hide what another got, so it is judged after that.
@@ -233,7 +234,7 @@ async fn note(
         if sighting.given.is_none() {
             if !refused
                 .get(&name)
-                .is_some_and(Sighting::is_anonymous_denial)
+                .is_some_and(ObservedResponse::is_anonymous_denial)
             {
                 refused.insert(name, sighting);
             }
@@ -258,7 +259,7 @@ async fn note(
 async fn note_each(
     registries: &Arc<Registries>,
     origin: &Origin,
-    latest: BTreeMap<String, Sighting>,
+    latest: BTreeMap<String, ObservedResponse>,
     deadline: &Deadline<'_>,
 ) -> Duration {
     let Some(topic) = origin.url("/") else {
@@ -266,7 +267,7 @@ async fn note_each(
     };
     // Tags and manifests come first, because their denial spares the questions for the blobs.
     let latest: Vec<_> = latest.into_values().rev().collect();
-    let closed = |it: &Sighting| closed_note(&it.place.repository);
+    let closed = |it: &ObservedResponse| closed_note(&it.place.repository);
     let repositories: BTreeSet<_> = latest.iter().map(closed).collect();
     let mut names: Vec<_> = latest.iter().map(|it| it.place.name.clone()).collect();
     names.extend(repositories.iter().cloned());
@@ -281,7 +282,7 @@ async fn note_each(
         let closure = closures
             .get(&closed(sighting))
             .and_then(|it| it.youngest.as_ref());
-        let closure = closure.map(Closure::of).unwrap_or_default();
+        let closure = closure.map(RefusalAge::of).unwrap_or_default();
         judging.push(judge(registries, origin, sighting, found, closure, deadline).boxed());
     }
     let judged = stream::iter(judging).buffered(MAX_QUESTIONS);
@@ -327,9 +328,9 @@ async fn note_each(
 async fn judge(
     registries: &Arc<Registries>,
     origin: &Origin,
-    sighting: &Sighting,
+    sighting: &ObservedResponse,
     found: Found,
-    closure: Closure,
+    closure: RefusalAge,
     deadline: &Deadline<'_>,
 ) -> Vec<(String, Note)> {
     let (request, place) = (&sighting.request, &sighting.place);
@@ -433,7 +434,7 @@ async fn judge(
 async fn settle(
     registries: &Arc<Registries>,
     origin: &Origin,
-    sighting: &Sighting,
+    sighting: &ObservedResponse,
     content: &Content,
     deadline: &Deadline<'_>,
 ) -> Access {
@@ -456,7 +457,7 @@ async fn settle(
 async fn claim(
     registries: &Registries,
     origin: &Origin,
-    sighting: &Sighting,
+    sighting: &ObservedResponse,
     plain: &mut Note,
 ) -> Option<(String, Note)> {
     if !plain.travels {

@@ -14,7 +14,7 @@ use tokio::select;
 use super::term::Pin;
 use super::token::Scope;
 use crate::catalogue::notes::repository::refusals::IS_ASKING;
-use crate::catalogue::notes::repository::{Repository, Wanted};
+use crate::catalogue::notes::repository::{Repository, WantedFiles};
 use crate::catalogue::notes::state::Notes;
 
 const fn standing_after(lapse: Lapse) -> Standing {
@@ -100,7 +100,7 @@ impl Repository {
     }
 
     async fn has_file(&self) -> bool {
-        let recalled = self.recall_file(Wanted::File, Reach::Here).await;
+        let recalled = self.recall_file(WantedFiles::File, Reach::Here).await;
         recalled.is_some_and(|it| it.file.is_some())
     }
 

@@ -20,7 +20,7 @@ use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::images::Content;
-use super::outage::{self, Asked};
+use super::outage::{self, Responder};
 use super::{ContentPath, Registries};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
@@ -41,7 +41,7 @@ const QUOTA_PAUSE: Duration = Duration::from_secs(1);
 const JITTER_MS: Range<u64> = 100..600;
 
 /// How a registry responded.
-pub type Answered = Result<FinalResponse, UpstreamError>;
+pub type ProbeResponse = Result<FinalResponse, UpstreamError>;
 
 /// A HEAD for a manifest. For a blob, a GET of its first byte: some registries treat HEAD differently, and a refusal
 /// needs its body.
@@ -130,13 +130,13 @@ pub fn length_of(answer: &Response<Body>) -> Option<u64> {
 ///
 /// The node's own questions count towards a quota. If a registry that has just served this host names no end of its
 /// refusal, and the cluster cannot help, the quota may renew soon, and is therefore waited for.
-pub async fn ask<F: Future<Output = Answered>>(
+pub async fn ask<F: Future<Output = ProbeResponse>>(
     registries: &Arc<Registries>,
     origin: &Origin,
     request: &Request<()>,
     deadline: Option<Instant>,
     attempt: impl Fn() -> F,
-) -> Asked {
+) -> Responder {
     let client = &registries.client;
     let urgency = deadline.map_or(Urgency::Prompt, |_| Urgency::Question);
     let send = || redirect::in_turn(client, origin, (request, urgency), &attempt);
@@ -147,7 +147,7 @@ pub async fn ask<F: Future<Output = Answered>>(
         insist(deadline, send),
     ))
     .await;
-    let is_over_quota = |answered: &Answered| {
+    let is_over_quota = |answered: &ProbeResponse| {
         answered.as_ref().is_ok_and(|last| {
             last.answer.status() == StatusCode::TOO_MANY_REQUESTS
                 && retry_after(&last.answer).is_none()
@@ -159,7 +159,7 @@ pub async fn ask<F: Future<Output = Answered>>(
             .is_some_and(|it| it.has_served_within(QUOTA_TIME))
             && deadline.is_some_and(|end| Instant::now() < end)
     };
-    if !matches!(&asked, Asked::Registry(answered) if is_over_quota(answered)) || !may_renew() {
+    if !matches!(&asked, Responder::Registry(answered) if is_over_quota(answered)) || !may_renew() {
         return asked;
     }
     let waiting = async {
@@ -181,10 +181,10 @@ pub fn busy_deadline() -> Instant {
 
 /// Runs `ask` again after a passing failure, and waits for a busy registry, because the cluster may have the content.
 /// Without a `deadline` it asks once.
-async fn insist<F: Future<Output = Answered>>(
+async fn insist<F: Future<Output = ProbeResponse>>(
     deadline: Option<Instant>,
     ask: impl Fn() -> F,
-) -> Answered {
+) -> ProbeResponse {
     let mut pauses = BACKOFF.delays().take(MAX_RETRIES);
     loop {
         let answered = ask().await;

@@ -9,7 +9,7 @@ use dfnode_source::hubs::{Hub, Place};
 use dfnode_source::{Entry, Page};
 
 use super::folder;
-use super::repository::{Repository, Wanted};
+use super::repository::{Repository, WantedFiles};
 use super::state::Notes;
 use super::tree::Tree;
 use crate::registry::tag;
@@ -47,9 +47,9 @@ impl Notes {
         let all = Selection::default();
         if let Some(place) = Target::of_url(&url, false).place() {
             let wanted = if target.is_folder() {
-                Wanted::Selected(&all)
+                WantedFiles::Selected(&all)
             } else {
-                Wanted::Unstated
+                WantedFiles::Unstated
             };
             let repository = Repository::of(self, &place, None)?;
             return Box::pin(repository.would_mean(wanted)).await;
@@ -84,14 +84,15 @@ impl Notes {
         let repository = self.repository(request, &place)?;
         let repository = repository.for_caller(request, None).await;
         if target.is_folder() {
-            let (commit, tree, meaning) =
-                repository.recall_tree(Wanted::Selected(selection)).await?;
+            let (commit, tree, meaning) = repository
+                .recall_tree(WantedFiles::Selected(selection))
+                .await?;
             let mut meaning = meaning?;
             meaning.may_be_outdated |= repository.has_moved_past(&commit).await;
             return Some((page_of(&place, commit, tree)?, meaning));
         }
         let recalled = repository
-            .recall_file(Wanted::Unstated, Reach::Wide)
+            .recall_file(WantedFiles::Unstated, Reach::Wide)
             .await?;
         let file = recalled.file?;
         let mut meaning = recalled.meaning?;

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::Repository;
-use super::closures::{Closures, MIN_REFUSAL_AGE};
+use super::anonymous_refusals::{AnonymousRefusals, MIN_REFUSAL_AGE};
 use super::job_listing::JobListing;
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
 
@@ -22,7 +22,7 @@ const MAX_REPEATS: usize = 2;
 
 /// What a hub has given to a caller without a login.
 #[derive(Clone)]
-pub(crate) struct Survey {
+pub(crate) struct PublicFiles {
     /// The positions of the public files.
     pub(super) public: BTreeSet<usize>,
     /// The description of one of them.
@@ -33,7 +33,7 @@ pub(crate) struct Survey {
     /// When the last earlier refusal is [old enough](MIN_REFUSAL_AGE). This equals `began` if there is no such young one.
     calm_at: Instant,
     /// The last refusal that these answers take into account.
-    pub(super) closures: Closures,
+    pub(super) closures: AnonymousRefusals,
     /// How many files it has asked for.
     pub(super) questions: usize,
     /// Why it is incomplete, if it is.
@@ -43,7 +43,7 @@ pub(crate) struct Survey {
     refused: Vec<String>,
 }
 
-impl Survey {
+impl PublicFiles {
     /// Whether the job holds a file that is not public.
     pub(crate) fn has_private_file(&self, listing: &JobListing) -> bool {
         listing.held().any(|at| !self.public.contains(&at))
@@ -109,7 +109,7 @@ impl Repository {
         Ok(None)
     }
 
-    async fn ask_for(&self, listing: &JobListing, files: &[usize], survey: &mut Survey) {
+    async fn ask_for(&self, listing: &JobListing, files: &[usize], survey: &mut PublicFiles) {
         let mut asking = Vec::new();
         for &at in files {
             let tag = listing.tree.items[at].tag.as_deref();
@@ -138,7 +138,7 @@ impl Repository {
         listing: &JobListing,
         folder: Option<&Place>,
         files: Vec<usize>,
-    ) -> Survey {
+    ) -> PublicFiles {
         let mut survey = self.survey_once(listing, folder, files).await;
         for _ in 0..MAX_REPEATS {
             if !survey.is_current && survey.failure.is_none() && !survey.public.is_empty() {
@@ -156,10 +156,10 @@ impl Repository {
         listing: &JobListing,
         folder: Option<&Place>,
         mut files: Vec<usize>,
-    ) -> Survey {
+    ) -> PublicFiles {
         let closures = self.closures(Reach::Keepers).await;
         let began = Instant::now();
-        let mut survey = Survey {
+        let mut survey = PublicFiles {
             public: BTreeSet::new(),
             example: None,
             is_listed: false,
@@ -205,7 +205,7 @@ impl Repository {
     }
 
     /// A refusal that changes nothing closes only its file, or the surveys of two jobs would end each other for ever.
-    async fn note_refusals(&self, listing: &JobListing, survey: &mut Survey) {
+    async fn note_refusals(&self, listing: &JobListing, survey: &mut PublicFiles) {
         let mut last = self.closures(Reach::Keepers).await;
         let mut is_news = false;
         for path in &survey.refused {
@@ -233,7 +233,7 @@ impl Repository {
     }
 
     /// The survey of a new job. The hub has already listed its folder to anybody, unless the job `has_login`.
-    pub(crate) async fn survey_job(&self, listing: &JobListing, has_login: bool) -> Survey {
+    pub(crate) async fn survey_job(&self, listing: &JobListing, has_login: bool) -> PublicFiles {
         let items = &listing.tree.items;
         let files = (0..items.len()).filter(|at| !items[*at].path.ends_with('/'));
         let files = files.collect();
@@ -251,9 +251,9 @@ impl Repository {
     pub(crate) async fn settle(
         &self,
         listing: &JobListing,
-        survey: Survey,
+        survey: PublicFiles,
         began: Instant,
-    ) -> Survey {
+    ) -> PublicFiles {
         let calm_at = survey.calm_at.min(began + MIN_REFUSAL_AGE);
         let questions = survey.questions.min(survey.public.len());
         let is_cheap = (1..=PARALLEL_QUESTIONS).contains(&questions);

@@ -15,7 +15,7 @@ use dfnode_base::{folder, simulated};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::entry::{self, END, Entry, Form, Head, Item};
+use super::entry::{self, END, Entry, EntryKind, Head, Item};
 
 /// The limit on the size of all entries together. Users' entries are removed first, and older ones before newer ones.
 const MAX_BYTES: u64 = 256 << 20;
@@ -27,7 +27,7 @@ const MAX_WRITERS: usize = 256;
 const DRAFT: &str = "draft";
 
 #[derive(Debug)]
-pub(super) struct Shelf {
+pub(super) struct EntryStore {
     folder: PathBuf,
     pub(super) max_bytes: u64,
     /// How much may be written before the entries are measured again. Writers hold this lock.
@@ -37,7 +37,7 @@ pub(super) struct Shelf {
     pub(super) queue: tokio::sync::Mutex<()>,
 }
 
-impl Shelf {
+impl EntryStore {
     pub(super) fn new(folder: PathBuf) -> Self {
         Self {
             folder,
@@ -172,7 +172,7 @@ impl Shelf {
 
     fn path_of(&self, head: &Head) -> PathBuf {
         let (name, mut head) = (hash(head.name.as_bytes()), head.clone());
-        if let Form::Version(version) = &mut head.form {
+        if let EntryKind::Version(version) = &mut head.form {
             version.clear();
         }
         self.folder

@@ -16,7 +16,7 @@ pub const DOCKER_PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Marks a request whose client has waited for other upstreams since this time.
 #[derive(Clone, Copy)]
-pub struct Came(pub Instant);
+pub struct ArrivalTime(pub Instant);
 
 /// Marks a request that goes to another upstream if this one is down or busy, or takes longer than this.
 #[derive(Clone, Copy)]
@@ -43,7 +43,7 @@ pub(super) fn wait_for(request: &Request<()>) -> Wait {
         _ if has_deadline(request) => CONTAINERD_TIMEOUT,
         _ => return usual,
     };
-    let came = request.extensions().get::<Came>();
+    let came = request.extensions().get::<ArrivalTime>();
     let waited = came.map(|came| came.0.elapsed()).unwrap_or_default();
     let left = Wait::PATIENT.before(timeout).after(waited);
     Wait {
