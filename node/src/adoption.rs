@@ -31,16 +31,16 @@ impl OutputOffers {
     }
 
     /// Returns `None` while another output is being verified for `task`.
-    pub(crate) fn claim(&self, task: TaskId) -> Option<Claim<'_>> {
+    pub(crate) fn claim(&self, task: TaskId) -> Option<VerificationLock<'_>> {
         let is_first = self.claimed.lock().insert(task);
-        is_first.then(|| Claim(self, task))
+        is_first.then(|| VerificationLock(self, task))
     }
 }
 
 /// The right to verify an output for a task.
-pub(crate) struct Claim<'a>(&'a OutputOffers, TaskId);
+pub(crate) struct VerificationLock<'a>(&'a OutputOffers, TaskId);
 
-impl Drop for Claim<'_> {
+impl Drop for VerificationLock<'_> {
     fn drop(&mut self) {
         self.0.claimed.lock().remove(&self.1);
     }

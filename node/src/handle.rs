@@ -10,8 +10,7 @@ use dfnode_api::get::{
 };
 use dfnode_api::policy::Blocked;
 use dfnode_base::ambient::Clock;
-use dfnode_base::metrics::MetricRow;
-use dfnode_base::metrics::Metrics;
+use dfnode_base::metrics::{MetricRow, Metrics};
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
 use dfnode_source::hubs::{File, Place, Question};
@@ -25,13 +24,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use url::Url;
 
-use crate::Warning;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
-use crate::finished::Begun;
 use crate::hooks::Hooks;
-use crate::journal::Ticket;
 use crate::ops::row::Row;
 use crate::ops::shares::make_if_empty;
 use crate::ops::{
@@ -39,7 +35,9 @@ use crate::ops::{
     Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
 };
 use crate::settings::Settings;
-use crate::{packs, proofs};
+use crate::telemetry::completion::DownloadStart;
+use crate::telemetry::journal::Ticket;
+use crate::{Warning, content_proofs, packs};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
@@ -73,8 +71,8 @@ impl Handle {
     pub async fn fetch(&self, caller: Caller, request: Fetch) -> Result<Download, GetError> {
         let (sender, download) = Download::channel();
         let ticket = self.ops.news.journal.begin(caller, &request, &download);
-        let begun = Begun::new(&self.ops, caller, &request, ticket);
-        let proofs = proofs::Recorder::new(&self.ops, &self.store, &request);
+        let begun = DownloadStart::new(&self.ops, caller, &request, ticket);
+        let proofs = content_proofs::Recorder::new(&self.ops, &self.store, &request);
         download.on_end(move |ending| {
             proofs.finish(&ending);
             begun.finish(&ending);
@@ -178,7 +176,7 @@ impl Handle {
             }
         }
         if request.source == SourcePolicy::Never {
-            Box::pin(proofs::recall(&self.ops, &self.store, &mut request)).await;
+            Box::pin(content_proofs::recall(&self.ops, &self.store, &mut request)).await;
         }
         let job = DownloadJob {
             caller,

@@ -27,19 +27,19 @@ use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
 use url::Url;
 
+pub use crate::callbacks::observer::{Observer, ObserverHandle};
+pub use crate::callbacks::pin_holders::{Holders, OfferedVersion, WantedVersion};
 use crate::driver::Command;
-pub use crate::holders::{Holders, OfferedVersion, WantedVersion};
-pub use crate::journal::{
-    BatchRecord, JobBatch, Journal, Record, Request as RecordedRequest, STALLED_AFTER, Snapshot,
-    Totals,
-};
-pub use crate::observer::{Local, Observer};
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
-pub use crate::packs::{IfFull, IsMeant, Obstacle, Singled};
+pub use crate::packs::{IfFull, PackToRemove, UnpackError, UrlPredicate};
 pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
+pub use crate::telemetry::journal::{
+    BatchRecord, JobBatch, Journal, Record, Request as RecordedRequest, STALLED_AFTER, Snapshot,
+    Totals,
+};
 pub use crate::web::pages::RefreshMetrics;
 use crate::{Handle, Warning};
 
@@ -180,9 +180,9 @@ impl<'a> Hooks<'a> {
     }
 
     /// The node's only observer, which the first call makes.
-    pub fn observer(self, make: fn(Local) -> Arc<dyn Observer>) -> Arc<dyn Observer> {
+    pub fn observer(self, make: fn(ObserverHandle) -> Arc<dyn Observer>) -> Arc<dyn Observer> {
         Arc::clone(self.0.ops.observer.get_or_init(|| {
-            make(Local {
+            make(ObserverHandle {
                 data: self.0.ops.data.clone(),
                 store: std::sync::Weak::clone(&self.0.store),
                 host: Arc::clone(&self.0.ops.host_local),
@@ -300,7 +300,7 @@ impl<'a> Hooks<'a> {
     pub async fn find_files(
         &self,
         topic: &Url,
-        files: &[Vec<ops::Sought>],
+        files: &[Vec<ops::SoughtTask>],
         asks_members: bool,
     ) -> Vec<Option<bool>> {
         let topic = if asks_members {
@@ -325,7 +325,7 @@ impl<'a> Hooks<'a> {
     #[dfnode_base::compiled_once]
     pub async fn proofs(&self, task: TaskId, with_supplier: bool) -> Vec<JobNote> {
         let stored = self.store().and_then(|store| store.summary(task));
-        match stored.and_then(|stored| crate::proofs::of(&stored, with_supplier)) {
+        match stored.and_then(|stored| crate::content_proofs::of(&stored, with_supplier)) {
             Some((topic, notes)) => self.for_job(&topic, notes).await,
             None => Vec::new(),
         }
@@ -405,9 +405,9 @@ impl<'a> Hooks<'a> {
     pub async fn single_out(
         self,
         (who, until_ms): (Principal, u64),
-        is_meant: IsMeant,
+        is_meant: UrlPredicate,
         if_full: IfFull,
-    ) -> Result<Vec<Singled>, OpError> {
+    ) -> Result<Vec<PackToRemove>, OpError> {
         crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant, if_full).await
     }
 

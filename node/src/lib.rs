@@ -2,49 +2,36 @@
 
 mod adoption;
 mod answers;
+mod callbacks;
 pub mod checkup;
 pub mod config;
+mod content_proofs;
 pub mod control;
-mod counters;
-mod detours;
-mod distances;
 mod driver;
 mod exports;
 mod faults;
-mod finished;
-mod full_disk;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod handle;
-mod here;
-mod holders;
 #[doc(hidden)]
 pub mod hooks;
-mod journal;
+mod host_local;
 pub mod json;
-mod listeners;
-mod log_bursts;
-mod names;
-mod news;
 mod node;
-mod observer;
 pub mod ops;
 mod packs;
-mod pieces;
-mod proofs;
 mod removals;
 mod replica;
 mod settings;
 mod sparse;
-mod start_error;
+mod startup;
+mod telemetry;
 #[doc(hidden)]
 pub mod traces;
 mod uncached;
-mod unpacker;
 mod web;
 
 pub use config::Config;
-pub use counters::Counter;
 pub use dfnode_base::metrics::MetricRow;
 pub use dfnode_base::{Warning, WarningKind};
 pub use exports::*;
@@ -52,4 +39,5 @@ pub use faults::Fault;
 pub use handle::Handle;
 pub use node::{Node, StartOptions};
 pub use settings::{OutagePulls, Settings};
-pub use start_error::StartError;
+pub use startup::error::StartError;
+pub use telemetry::counters::Counter;

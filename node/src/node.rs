@@ -31,6 +31,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::answers::Answers;
+use crate::callbacks::notifications::Notifications;
 use crate::checkup::Checker;
 use crate::config::{CACHE_FOLDER, Config, FOLDER_MODE};
 use crate::driver::{
@@ -38,16 +39,15 @@ use crate::driver::{
     NodeInfo, Stats, next_generation, previous_id,
 };
 use crate::faults::Faults;
-use crate::full_disk;
 use crate::handle::Handle;
-use crate::here::HostLocal;
-use crate::listeners::Listeners;
-use crate::news::News;
+use crate::host_local::HostLocal;
 use crate::ops::{self, Operations};
 use crate::packs::{self, Packs};
 use crate::removals::Removals;
 use crate::settings::Settings;
-use crate::start_error::StartError;
+use crate::startup::error::StartError;
+use crate::startup::full_disk;
+use crate::startup::listeners::Listeners;
 
 /// Key derivation context for hashing credentials.
 const CREDENTIAL_PURPOSE: &str = "dfnode 1 credential hash";
@@ -203,7 +203,7 @@ impl Node {
             settings: settings.subscribe(),
             store: Arc::downgrade(&store),
             range_readers: crate::sparse::RangeReaders::default(),
-            silent: ops::Silent::default(),
+            silent: ops::SilentMembers::default(),
             packs: Packs::new((!config.labels.leech).then(|| context.limits.upload.clone())),
             notes: Arc::new(Book::new(
                 &config.data,
@@ -409,11 +409,11 @@ impl Resources {
         settings: watch::Receiver<Settings>,
     ) -> DriverContext {
         let metrics = Metrics::new();
-        crate::finished::show_failures(&metrics);
+        crate::telemetry::completion::show_failures(&metrics);
         let read = settings.clone();
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         let url_keys = config.keys.accepted().map(|key| key.derive(URL_PURPOSE));
-        let news = Arc::new(News::new(Arc::clone(options.routes.incidents())));
+        let news = Arc::new(Notifications::new(Arc::clone(options.routes.incidents())));
         let credential_key = config.keys.current().derive(CREDENTIAL_PURPOSE);
         let clock = self.store.clock();
         let answers = Answers::load(&config.data, clock, credential_key, Arc::clone(&news));

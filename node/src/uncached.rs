@@ -37,9 +37,9 @@ impl Response {
 
 /// The responses that went past the cache.
 #[derive(Debug)]
-pub(crate) struct Uncached(Mutex<Recent<[u8; 32], Response>>);
+pub(crate) struct UncachedResponses(Mutex<Recent<[u8; 32], Response>>);
 
-impl Uncached {
+impl UncachedResponses {
     pub(crate) const fn new() -> Self {
         Self(Mutex::new(Recent::with_limit(Duration::MAX, MAX_URLS)))
     }

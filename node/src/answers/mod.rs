@@ -34,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use self::table::{Answer, Asker, Outcome, Table};
-use crate::here::strip_host_marker;
-use crate::news::News;
+use crate::callbacks::notifications::Notifications;
+use crate::host_local::strip_host_marker;
 
 /// The pause after a failure to save.
 const SAVE_RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -56,7 +56,7 @@ pub(crate) struct Content {
 
 /// The last confirmation of a public version.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Confirmed {
+pub(crate) struct LastConfirmation {
     pub(crate) age: Duration,
     /// Whether it serves a caller that comes now. An answer to a credential never does.
     pub(crate) is_fresh: bool,
@@ -82,7 +82,7 @@ pub(crate) struct Answers {
     loaded: u64,
     clock: SteadyClock,
     credential_key: [u8; 32],
-    news: Arc<News>,
+    news: Arc<Notifications>,
     /// The responses from which a job has built a public pack. Each confirms its file once, when the job takes that out.
     pub(crate) packed: Recent<TaskId, (Content, Freshness)>,
     /// Signals every change.
@@ -115,7 +115,7 @@ impl Answers {
         data: &Path,
         clock: SteadyClock,
         credential_key: [u8; 32],
-        news: Arc<News>,
+        news: Arc<Notifications>,
     ) -> Self {
         let path = data.join(log::FILE);
         let table = log::load(&path);
@@ -140,7 +140,11 @@ impl Answers {
     }
 
     /// The refusals that stand against a request.
-    pub(crate) fn refusals(&self, request: &Fetch, confirmed: Option<Confirmed>) -> Refusals {
+    pub(crate) fn refusals(
+        &self,
+        request: &Fetch,
+        confirmed: Option<LastConfirmation>,
+    ) -> Refusals {
         let file = if self.is_empty() {
             None
         } else {

@@ -35,7 +35,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The delay between connection attempts while the node's listen backlog is full.
 const RETRY_CONNECT: Duration = Duration::from_millis(10);
 
-type Called = Result<Result<Value, OpError>, ClientError>;
+type CallResult = Result<Result<Value, OpError>, ClientError>;
 
 /// A failure to communicate with the node, as opposed to a failure of the requested operation.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +136,7 @@ impl Client {
         name: &'a str,
         call: Call,
         file: Option<&'a File>,
-    ) -> Pin<Box<dyn Future<Output = Called> + Send + Sync + 'a>> {
+    ) -> Pin<Box<dyn Future<Output = CallResult> + Send + Sync + 'a>> {
         Box::pin(async move {
             let kind = file.map_or(Request::Call as fn(_) -> _, |_| Request::CallWithFile);
             let mut reply = self.ask(&kind(call)).await?;

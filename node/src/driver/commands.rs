@@ -22,11 +22,11 @@ use super::views::Views;
 use super::{DownloadJob, Driver, compat};
 use crate::Warning;
 use crate::adoption::Adoption;
+use crate::callbacks::unpacker::Unpacked;
 use crate::checkup::ClusterView;
-use crate::pieces::Pieces;
 use crate::replica::Replica;
-use crate::sparse::Supply;
-use crate::unpacker::Unpacked;
+use crate::sparse::ClusterCopies;
+use crate::telemetry::pieces::Pieces;
 
 /// A request from a local caller to the loop.
 pub(crate) enum Command {
@@ -35,7 +35,7 @@ pub(crate) enum Command {
     /// Ask for the first read of a file.
     Claim(Box<ClaimRequest>),
     /// Say what is known of a file's copies, once the node has found its cluster.
-    Supply(TaskId, oneshot::Sender<Option<Supply>>),
+    Supply(TaskId, oneshot::Sender<Option<ClusterCopies>>),
     /// Note that the proxy has relayed this version, which the source named at that time.
     Relayed(TaskId, VersionId, Instant),
     /// Say whether a slow download may read the source.
@@ -200,10 +200,10 @@ impl Driver {
         }
     }
 
-    fn supply(&mut self, now: Now, task: TaskId) -> Option<Supply> {
+    fn supply(&mut self, now: Now, task: TaskId) -> Option<ClusterCopies> {
         let (tracker, gossip) = (&mut self.machines.tracker, self.mesh.gossip());
         let coordinator = tracker.remote_coordinator(now, &task);
-        self.mesh.is_ready().then(|| Supply {
+        self.mesh.is_ready().then(|| ClusterCopies {
             ranges: tracker.supply(&task),
             coordinator: coordinator.and_then(|peer| gossip.member(&peer).cloned()),
             has_peers: gossip.members().next().is_some(),

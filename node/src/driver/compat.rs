@@ -1,4 +1,4 @@
-//! Reuses tasks for host-local URLs that the first release cached without the host marker of [`crate::here`].
+//! Reuses tasks for host-local URLs that the first release cached without the host marker of [`crate::host_local`].
 //!
 //! Another host may use the same id for a different file. Such a task is therefore used only if the local source
 //! confirms its version or is unreachable.
@@ -11,27 +11,27 @@ use tokio::time::Instant;
 use super::context::DriverContext;
 use super::reads::ask;
 use super::tasks::Tasks;
-use crate::here;
+use crate::host_local;
 
 /// A request without its host marker, and the version that is cached for it.
-pub(super) struct Inherited {
+pub(super) struct LegacyTask {
     request: Fetch,
     meta: Meta,
 }
 
 /// Finds an unmarked task that may hold the content of `request`.
-pub(super) fn inherited(tasks: &Tasks, request: &Fetch) -> Option<Inherited> {
-    let tag = here::strip_host_marker(&request.tag)?.to_owned();
+pub(super) fn inherited(tasks: &Tasks, request: &Fetch) -> Option<LegacyTask> {
+    let tag = host_local::strip_host_marker(&request.tag)?.to_owned();
     if request.source == SourcePolicy::Only {
         return None;
     }
     let mut request = request.clone();
     request.tag = tag;
     let meta = tasks.meta(task_of(&request, None))?.clone();
-    Some(Inherited { request, meta })
+    Some(LegacyTask { request, meta })
 }
 
-impl Inherited {
+impl LegacyTask {
     /// Returns the request for the unmarked task, unless the source has other content or denies it.
     pub(super) async fn confirm(self, context: &DriverContext) -> Option<Fetch> {
         let Self { mut request, meta } = self;
@@ -57,7 +57,7 @@ pub(super) fn task_or_inherited(
     tag: &str,
 ) -> TaskId {
     let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
-    let (task, older) = (of(tag), here::strip_host_marker(tag).map(of));
+    let (task, older) = (of(tag), host_local::strip_host_marker(tag).map(of));
     older
         .filter(|older| tasks.contains(*older) && !tasks.contains(task))
         .unwrap_or(task)

@@ -29,10 +29,10 @@ use super::activity::Activity;
 use super::stats::{Bypass, Stats};
 use super::windows::Windows;
 use crate::answers::Answers;
+use crate::callbacks::notifications::Notifications;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
-use crate::here::HostLocal;
-use crate::news::News;
+use crate::host_local::HostLocal;
 use crate::removals::Removals;
 use crate::settings::Settings;
 use crate::traces::Traces;
@@ -53,7 +53,7 @@ pub(crate) struct DriverContext {
     pub(crate) policy: Arc<Policy>,
     pub(crate) removals: Arc<Removals>,
     pub(crate) answers: Arc<Answers>,
-    pub(crate) news: Arc<News>,
+    pub(crate) news: Arc<Notifications>,
     pub(crate) traces: Arc<Traces>,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],

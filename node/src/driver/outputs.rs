@@ -9,9 +9,9 @@ use dfnode_transport::compression::DeltaRequest;
 use tracing::{info, warn};
 
 use super::Driver;
-use super::exchange::{Received, SendKey};
+use super::exchange::{ReceivedBlock, SendKey};
 use super::stats::Bypass;
-use super::tasks::News;
+use super::tasks::VersionChange;
 
 impl Driver {
     /// Performs all outputs. One may cause others.
@@ -185,12 +185,12 @@ impl Driver {
         } = self;
         match event {
             TaskEvent::Meta(meta) => match tasks.handle_meta(now, machines, task, meta) {
-                News::Known => {
+                VersionChange::Known => {
                     callers.admit(now, machines, tasks, task);
                     callers.complete_for_admitted(now, machines, tasks, task);
                 }
-                News::New => self.judge_callers(now, task),
-                News::Unfit => {}
+                VersionChange::New => self.judge_callers(now, task),
+                VersionChange::Unfit => {}
             },
             TaskEvent::Restarted => tasks.handle_restarted(now, machines, task),
             TaskEvent::Current => callers.admit(now, machines, tasks, task),
@@ -271,7 +271,7 @@ impl Driver {
                     now,
                     tracker,
                     tasks,
-                    Received::new(from, header, body, digest, room),
+                    ReceivedBlock::new(from, header, body, digest, room),
                 );
             }
             Arrival::Compressed {

@@ -18,11 +18,11 @@ use super::table::Table;
 use crate::Warning;
 use crate::adoption::OutputOffers;
 use crate::answers::Answers;
+use crate::callbacks::notifications::Notifications;
+use crate::callbacks::observer::Observer;
 use crate::checkup::Checker;
 use crate::driver::{Command, Stats};
-use crate::here::HostLocal;
-use crate::news::News;
-use crate::observer::Observer;
+use crate::host_local::HostLocal;
 use crate::packs::Packs;
 use crate::removals::Removals;
 use crate::settings::Settings;
@@ -49,11 +49,11 @@ pub(crate) struct Operations {
     pub(crate) notes: Arc<Book>,
     pub(crate) store: std::sync::Weak<dfnode_store::Store>,
     pub(crate) range_readers: RangeReaders,
-    pub(crate) silent: super::Silent,
+    pub(crate) silent: super::SilentMembers,
     pub(crate) packs: Packs,
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,
-    pub(crate) news: Arc<News>,
+    pub(crate) news: Arc<Notifications>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) data: PathBuf,

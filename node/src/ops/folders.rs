@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::dispatch::Operations;
 use super::operation::OpError;
 use crate::answers::has_own_rule;
-use crate::journal::Totals;
 use crate::packs;
+use crate::telemetry::journal::Totals;
 
 /// Lists a page of the folder at a request's URL, with that request's credentials.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -6,8 +6,8 @@
 
 mod answers;
 mod cluster;
+mod cluster_removal;
 mod dispatch;
-mod everywhere;
 mod folders;
 mod layers;
 mod local;
@@ -15,7 +15,7 @@ mod notes;
 mod operation;
 mod outputs;
 mod ranges;
-mod reasons;
+mod refusal_reasons;
 mod removal;
 #[doc(hidden)]
 pub mod row;
@@ -33,9 +33,9 @@ pub(crate) use self::dispatch::Operations;
 use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 
 #[doc(hidden)]
-pub use self::everywhere::RemoveCopies;
-pub use self::everywhere::{ClusterRemoval, RemoveEverywhere, Removed};
-pub(crate) use self::everywhere::{remove_by, remove_here};
+pub use self::cluster_removal::RemoveCopies;
+pub use self::cluster_removal::{ClusterRemoval, RemoveEverywhere, Removed};
+pub(crate) use self::cluster_removal::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
 pub use self::folders::{Inspect, Recall, RenewAccess, ReportBatch, TakesPacks};
@@ -46,15 +46,15 @@ pub use self::local::ListTasksAfter;
 pub use self::local::{CountFiles, ShowParentBytes};
 pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
 #[doc(hidden)]
-pub use self::notes::Sought;
-pub(crate) use self::notes::{FindAnyFiles, FindFiles, Silent, Topic};
+pub use self::notes::SoughtTask;
+pub(crate) use self::notes::{FindAnyFiles, FindFiles, SilentMembers, Topic};
 use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
 pub use self::outputs::OfferOutput;
 use self::ranges::FindRanges;
 #[doc(hidden)]
-pub use self::reasons::{ShowReason, ShowUpstreamHub};
+pub use self::refusal_reasons::{ShowReason, ShowUpstreamHub};
 pub(crate) use self::removal::{AnnounceRemoval, Remove};
 use self::row::Row;
 pub(crate) use self::table::Table;
@@ -96,11 +96,11 @@ crate::operations! {
         "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
         "takes-packs":       TakesPacks       => bool,                                Use,    folders::takes_packs;
         "report-batch":      ReportBatch      => (),                                  Use,    folders::report_batch;
-        "reason":            ShowReason       => Option<String>,                      Use,    reasons::show;
-        "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    reasons::upstream_hub;
+        "reason":            ShowReason       => Option<String>,                      Use,    refusal_reasons::show;
+        "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    refusal_reasons::upstream_hub;
         "layers":            ShowLayers       => Layers,                              Use,    layers::show;
-        "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, everywhere::remove;
-        "remove-copies":     RemoveCopies     => Removed,                             Member, everywhere::remove_copies;
+        "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, cluster_removal::remove;
+        "remove-copies":     RemoveCopies     => Removed,                             Member, cluster_removal::remove_copies;
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
         "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
         "find-files":        FindFiles        => Vec<usize>,                          Member, notes::files_here;

@@ -44,9 +44,9 @@ const MAX_SEARCHED_TASKS: usize = 4096;
 /// The members that have lately left a request unanswered. One answer to a client takes several searches, and the client
 /// would give up if each of them waited for such a member.
 #[derive(Debug, Default)]
-pub(crate) struct Silent(Mutex<BTreeMap<PeerId, Instant>>);
+pub(crate) struct SilentMembers(Mutex<BTreeMap<PeerId, Instant>>);
 
-impl Silent {
+impl SilentMembers {
     fn has(&self, peer: PeerId) -> bool {
         self.0
             .lock()
@@ -64,15 +64,15 @@ impl Silent {
 }
 
 /// A task, and the version that it must have, if any.
-pub type Sought = (TaskId, Option<VersionId>);
+pub type SoughtTask = (TaskId, Option<VersionId>);
 
 /// Asks a member for the positions of the files that are whole tasks in its cache. Every release can fetch those.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FindFiles(pub(crate) Vec<Sought>);
+pub(crate) struct FindFiles(pub(crate) Vec<SoughtTask>);
 
 /// Like [`FindFiles`], for an asker that can also get files out of packs.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FindAnyFiles(pub(crate) Vec<Sought>);
+pub(crate) struct FindAnyFiles(pub(crate) Vec<SoughtTask>);
 
 /// Asks a member for the notes with these ids.
 #[derive(Debug, Serialize, Deserialize)]
@@ -145,7 +145,7 @@ pub(super) fn any_files_here(
 
 fn positions(
     node: Arc<Operations>,
-    files: Vec<Sought>,
+    files: Vec<SoughtTask>,
     with_packs: bool,
 ) -> impl Future<Output = Result<Vec<usize>, OpError>> {
     let files = files.into_iter().take(MAX_TASKS).enumerate();
@@ -153,7 +153,7 @@ fn positions(
     std::future::ready(Ok(whole.map(|(at, _)| at).collect()))
 }
 
-fn is_here(node: &Operations, (task, version): Sought, with_packs: bool) -> bool {
+fn is_here(node: &Operations, (task, version): SoughtTask, with_packs: bool) -> bool {
     let found = node.store.upgrade().and_then(|it| it.locate(task, version));
     found.is_some_and(|it| with_packs || it.pack().is_none())
 }
@@ -264,7 +264,7 @@ impl<'a> Topic<'a> {
 
     /// See [`Hooks::find_files`](crate::hooks::Hooks::find_files).
     #[dfnode_base::compiled_once]
-    pub(crate) async fn find_files(&self, files: &[Vec<Sought>]) -> Vec<Option<bool>> {
+    pub(crate) async fn find_files(&self, files: &[Vec<SoughtTask>]) -> Vec<Option<bool>> {
         let mut lacking = BTreeSet::new();
         let mut sought = Vec::new();
         for (at, tasks) in files.iter().enumerate() {

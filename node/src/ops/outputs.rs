@@ -28,7 +28,7 @@ use super::folders::uid_of;
 use super::operation::OpError;
 use crate::adoption::{Adoption, Proof};
 use crate::driver::{Command, has_host};
-use crate::here::strip_host_marker;
+use crate::host_local::strip_host_marker;
 
 const OFFERED: Metric = Metric::new(
     "offered_outputs",

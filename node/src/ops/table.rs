@@ -26,7 +26,7 @@ struct Index {
 }
 
 /// The row for an HTTP request, and the fields in its path.
-type Routed = (Arc<Row>, Vec<(String, String)>);
+type RouteMatch = (Arc<Row>, Vec<(String, String)>);
 
 impl Table {
     /// Adds rows, which replace those with the same name or route.
@@ -89,7 +89,7 @@ impl Table {
     }
 
     /// Finds the row of a route. If the path takes only other methods, one of its rows words the refusal.
-    pub(crate) fn route(&self, method: &str, path: &str) -> Option<Routed> {
+    pub(crate) fn route(&self, method: &str, path: &str) -> Option<RouteMatch> {
         let index = self.0.read();
         let found = index.router.at(path).ok()?;
         let methods = index.by_path.get(found.value)?;

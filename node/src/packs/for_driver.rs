@@ -10,9 +10,9 @@ use futures::future::BoxFuture;
 
 use super::holders::ask_members;
 use super::unpack::{IfFull, single_out_task};
+use crate::callbacks::unpacker::Unpacker;
 use crate::driver::Command;
 use crate::ops::{Operations, Remove};
-use crate::unpacker::Unpacker;
 
 impl Unpacker for Weak<Operations> {
     fn ask_members(&self, request: Arc<Fetch>) -> BoxFuture<'static, bool> {

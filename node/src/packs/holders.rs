@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
 use super::hints::Hints;
-use super::unpack::{Purpose, Stay, unpack};
+use super::unpack::{Durability, Purpose, unpack};
 use crate::driver::Command;
 use crate::ops::{Call, OpError, Operations, Topic};
 
@@ -65,7 +65,7 @@ pub(crate) async fn unpack_here(
         return Ok(false);
     }
     let purpose = Purpose {
-        stay: Stay::IfRoom,
+        stay: Durability::IfRoom,
         is_anonymous,
     };
     if let Some(folder) = unpack(&node, task, purpose).await {
@@ -173,7 +173,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
     }
     let wanted @ UnpackFile { task, is_anonymous } = UnpackFile::of(request);
     let purpose = Purpose {
-        stay: Stay::of(request),
+        stay: Durability::of(request),
         is_anonymous,
     };
     unpack(node, task, purpose).await;

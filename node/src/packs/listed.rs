@@ -18,7 +18,7 @@ const MAX_FILES: usize = 1 << 20;
 const MAX_PAGES: usize = 2048;
 
 /// The pages that stores have lately listed.
-pub(crate) struct Listed {
+pub(crate) struct ListedPages {
     /// Keeps callers from making up a file with the hash of a listed one.
     key: [u8; 32],
     pages: Mutex<VecDeque<ListedPage>>,
@@ -30,7 +30,7 @@ struct ListedPage {
     files: Vec<u64>,
 }
 
-impl Listed {
+impl ListedPages {
     pub(super) fn new() -> Self {
         Self {
             key: random_bytes(),
@@ -114,7 +114,7 @@ mod tests {
             request.headers.push(("cookie".into(), token.into()));
             request
         };
-        let (listed, folder) = (Listed::new(), at("s3://b/d/?endpoint=e", "mine"));
+        let (listed, folder) = (ListedPages::new(), at("s3://b/d/?endpoint=e", "mine"));
         let mut entry = Entry::new("f", "s3://b/d/f?endpoint=e".parse().unwrap());
         (entry.length, entry.tag) = (Some(5), Some("1".to_owned()));
         let file = PackedFile::of(&entry).unwrap();

@@ -28,10 +28,10 @@ use tokio::time::Instant;
 pub(crate) use self::digests::find_blocked;
 use self::hints::Hints;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
-use self::listed::Listed;
+use self::listed::ListedPages;
 pub(crate) use self::request::{is_needless, prepare};
 pub(crate) use self::reuse::{ReadFiles, SentFile, read_here};
-pub use self::unpack::{IfFull, IsMeant, Obstacle, Singled};
+pub use self::unpack::{IfFull, PackToRemove, UnpackError, UrlPredicate};
 pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};
 
 /// The folder of the packs' tables, in the data folder.
@@ -48,7 +48,7 @@ type SharedHints = (Instant, Shared<BoxFuture<'static, Arc<Hints>>>);
 
 /// A node's state for packs, apart from what the store has.
 pub(crate) struct Packs {
-    pub(crate) listed: Listed,
+    pub(crate) listed: ListedPages,
     started: Instant,
     /// The turns of each user's readers. A user's slow store must not hold up other users.
     turns: Recent<u32, Arc<Semaphore>>,
@@ -67,7 +67,7 @@ pub(crate) struct Packs {
 impl Packs {
     pub(crate) fn new(upload: Option<Limiter>) -> Self {
         Self {
-            listed: Listed::new(),
+            listed: ListedPages::new(),
             started: Instant::now(),
             turns: Recent::new(Duration::MAX),
             kept: Arc::new(Semaphore::new(MAX_KEPT)),

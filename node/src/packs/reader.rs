@@ -55,19 +55,19 @@ pub(super) struct Reader {
     /// Whether the operator has said that all files have the same readers.
     pub(super) has_same_readers: bool,
     pub(super) turns: Arc<Semaphore>,
-    pub(super) kept: Mutex<Option<Kept>>,
+    pub(super) kept: Mutex<Option<FetchedFiles>>,
     pub(super) _awaited: Awaited,
 }
 
 /// The files that the reads of one download have got.
-pub(super) struct Kept {
-    files: Vec<Option<Found>>,
+pub(super) struct FetchedFiles {
+    files: Vec<Option<FoundFile>>,
     _place: OwnedSemaphorePermit,
 }
 
 /// What is known of a file.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Found {
+pub(super) struct FoundFile {
     pub(super) bytes: Bytes,
     pub(super) is_public: bool,
     /// Whether its holder has restarted since the source last confirmed it. Like a single file, it then needs a request.
@@ -132,7 +132,7 @@ impl Reader {
         if kept.is_none()
             && let Ok(place) = Arc::clone(&node.packs.kept).try_acquire_owned()
         {
-            *kept = Some(Kept {
+            *kept = Some(FetchedFiles {
                 files: files.clone(),
                 _place: place,
             });
@@ -147,7 +147,7 @@ impl Reader {
         node: &Operations,
         pack: &Pack,
         errand: Errand,
-        files: &mut [Option<Found>],
+        files: &mut [Option<FoundFile>],
     ) -> Result<Gathered, SourceFailure> {
         let (mut wanted, mut end, mut start) = (Vec::new(), 0, errand.range.start);
         for (index, file) in pack.files.iter().enumerate() {
@@ -179,7 +179,7 @@ impl Reader {
         }
         let asks_for_each = errand.is_validation || self.request.max_age == Some(Duration::ZERO);
         let was_public =
-            |it: &Option<Found>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
+            |it: &Option<FoundFile>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
         let mut are_public: Vec<_> = files.iter().map(was_public).collect();
         let mut asks = Vec::new();
         for (index, (file, found)) in pack.files.iter().zip(&*files).enumerate() {
@@ -291,7 +291,7 @@ impl Store<'_> {
     }
 
     /// Asks for a file's bytes, or else only whether the caller gets its version.
-    async fn ask(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
+    async fn ask(self, file: &PackedFile, wants_bytes: bool) -> Result<FoundFile, SourceFailure> {
         let asked = Instant::now();
         let mut outcome = self.once(file, wants_bytes).await;
         for _ in 0..MAX_BROKEN_BODIES {
@@ -319,7 +319,7 @@ impl Store<'_> {
         self,
         file: &PackedFile,
         asked: Instant,
-        outcome: &Result<Found, SourceFailure>,
+        outcome: &Result<FoundFile, SourceFailure>,
     ) -> Option<TaskId> {
         let (answers, cache) = (&self.node.answers, self.node.store.upgrade()?);
         let mut request = self.request.clone();
@@ -345,7 +345,7 @@ impl Store<'_> {
     }
 
     /// Fails with `Changed` unless the response is that of the listed file.
-    async fn once(self, file: &PackedFile, wants_bytes: bool) -> Result<Found, SourceFailure> {
+    async fn once(self, file: &PackedFile, wants_bytes: bool) -> Result<FoundFile, SourceFailure> {
         let extent = if wants_bytes {
             Extent::Probe
         } else {
@@ -410,7 +410,7 @@ impl Store<'_> {
         if checksum.is_some_and(|checksum| !has_digest(&bytes, &checksum)) {
             return Err(gives_up("a file does not match its checksum"));
         }
-        Ok(Found {
+        Ok(FoundFile {
             bytes: bytes.freeze(),
             is_public,
             freshness,

@@ -16,7 +16,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
 
 use super::holders::bucket_of;
-use super::reader::{Found, gives_up};
+use super::reader::{FoundFile, gives_up};
 use crate::ops::{Call, FindAnyFiles, FindFiles, OpError, OpErrorKind, Operations, Topic};
 
 /// About how many files the members are asked.
@@ -73,7 +73,7 @@ async fn read(
     store: &Store,
     files: Vec<(TaskId, VersionId)>,
     mut room: u64,
-) -> Vec<(usize, Found)> {
+) -> Vec<(usize, FoundFile)> {
     let own = store.clone();
     let place = move |(at, (task, version))| {
         let found = own.locate(task, Some(version))?;
@@ -93,12 +93,12 @@ async fn read(
             && let Some(bytes) = store.read_bytes(stored.task, &stored.meta, range).await
         {
             room -= length;
-            let found = Found {
+            let found = FoundFile {
                 bytes,
                 is_public: stored.meta.public,
                 is_unconfirmed: store.clock().age_of(stored.about.validated_at_ms)
                     > node.packs.started.elapsed(),
-                ..Found::default()
+                ..FoundFile::default()
             };
             all.push((at, found));
         }
@@ -111,7 +111,7 @@ struct Search<'a> {
     pack: &'a Pack,
     tasks: &'a [TaskId],
     wanted: &'a [usize],
-    files: &'a mut [Option<Found>],
+    files: &'a mut [Option<FoundFile>],
 }
 
 /// Puts those of the `wanted` files that it finds into `files`. Returns their bytes from this host and from peers. It fails
@@ -120,7 +120,7 @@ pub(super) async fn find(
     node: &Operations,
     pack: &Pack,
     (tasks, wanted): (&[TaskId], &[usize]),
-    files: &mut [Option<Found>],
+    files: &mut [Option<FoundFile>],
 ) -> Result<[u64; 2], SourceFailure> {
     let Some(store) = node.store.upgrade().filter(|_| !wanted.is_empty()) else {
         return Ok([0; 2]);
@@ -157,7 +157,7 @@ impl Search<'_> {
     }
 
     /// Returns how many bytes it has taken.
-    fn take(&mut self, index: usize, found: Found) -> u64 {
+    fn take(&mut self, index: usize, found: FoundFile) -> u64 {
         let length = self.pack.files[index].length;
         if found.bytes.len() as u64 != length || self.files[index].is_some() {
             return 0;
@@ -240,11 +240,11 @@ impl Search<'_> {
                 if let Some((index, content)) =
                     batch.get(file.at).zip(pack::from_text(&file.base64))
                 {
-                    let found = Found {
+                    let found = FoundFile {
                         bytes: content,
                         is_public: file.is_public,
                         is_unconfirmed: file.is_unconfirmed,
-                        ..Found::default()
+                        ..FoundFile::default()
                     };
                     bytes += self.take(*index, found);
                 }

@@ -25,10 +25,10 @@ use tracing::warn;
 use url::Url;
 
 use super::digests::digest_of;
-use super::reader::Found;
+use super::reader::FoundFile;
+use crate::callbacks::unpacker::Unpacked;
 use crate::driver::Command;
 use crate::ops::{OpError, Operations};
-use crate::unpacker::Unpacked;
 
 /// How many files of a pack are unpacked at once.
 const FILES_AT_ONCE: usize = 16;
@@ -36,7 +36,7 @@ const FILES_AT_ONCE: usize = 16;
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 
 /// Says of a URL whether a removal means it.
-pub type IsMeant = Arc<dyn Fn(&Url) -> bool + Send + Sync>;
+pub type UrlPredicate = Arc<dyn Fn(&Url) -> bool + Send + Sync>;
 
 /// What happens if the disk cannot take the files of a pack beside it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,20 +49,20 @@ pub enum IfFull {
 
 /// Why a pack was not dissolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum UnpackError {
     /// It is being downloaded.
     InUse,
     /// The disk cannot take its files.
     FullDisk,
 }
 
-impl From<Obstacle> for RemoveError {
-    fn from(obstacle: Obstacle) -> Self {
+impl From<UnpackError> for RemoveError {
+    fn from(obstacle: UnpackError) -> Self {
         let what = "cannot remove a file that is packed with others, because the cache's disk cannot take those as \
                     separate files; free a few MiB there and try again, or remove their whole folder";
         match obstacle {
-            Obstacle::InUse => Self::InUse,
-            Obstacle::FullDisk => Self::Internal {
+            UnpackError::InUse => Self::InUse,
+            UnpackError::FullDisk => Self::Internal {
                 what: what.to_owned(),
             },
         }
@@ -71,25 +71,25 @@ impl From<Obstacle> for RemoveError {
 
 /// A pack that still has some files that must go.
 #[derive(Debug, Clone)]
-pub struct Singled {
+pub struct PackToRemove {
     /// The pack.
     pub pack: TaskId,
     /// One of those files.
     pub file: Url,
     /// Why it was not dissolved, if that was tried.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<UnpackError>,
 }
 
 /// What a file is [unpacked](unpack) for.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Purpose {
-    pub(super) stay: Stay,
+    pub(super) stay: Durability,
     pub(super) is_anonymous: bool,
 }
 
 /// Whether an unpacked file must lie on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stay {
+pub(super) enum Durability {
     /// Only if there is spare room.
     IfRoom,
     /// It takes the place of its pack if it must, because a hold will keep it.
@@ -98,7 +98,7 @@ pub(super) enum Stay {
     BesidePack,
 }
 
-impl Stay {
+impl Durability {
     pub(super) const fn of(request: &Fetch) -> Self {
         if request.is_preheat() {
             Self::BesidePack
@@ -133,7 +133,7 @@ pub(super) async fn unpack(
     }
     let (pack, _in_use) = (found.pack, enter(node, &store, &found).await?);
     let folder = found.table.folder.parse().ok();
-    if stay == Stay::BesidePack {
+    if stay == Durability::BesidePack {
         let settling = spawn_blocking(move || store.settle_beside_pack(task, pack));
         return settling.await.ok().and(folder);
     }
@@ -155,7 +155,7 @@ pub(super) async fn unpack(
     };
     // The work must end even if the caller leaves.
     let is_settled = tokio::spawn(finishing.boxed()).await.ok()??;
-    if stay == Stay::Always && !is_settled {
+    if stay == Durability::Always && !is_settled {
         let own = store.clone();
         if spawn_blocking(move || own.can_dissolve(pack)).await.ok()? {
             dissolve(node, &store, pack, IfFull::KeepPack).await.ok()?;
@@ -213,7 +213,7 @@ fn about(url: &Url, bytes: &[u8], is_public: bool, validated_at_ms: u64) -> Abou
 pub(super) async fn salvage(
     node: &Operations,
     pack: &Pack,
-    (tasks, files): (&[TaskId], &[Option<Found>]),
+    (tasks, files): (&[TaskId], &[Option<FoundFile>]),
     is_anonymous: bool,
 ) -> Option<()> {
     let (store, mut entered) = (store_of(node)?, Vec::new());
@@ -263,7 +263,7 @@ pub(super) async fn dissolve(
     store: &Store,
     pack: TaskId,
     if_full: IfFull,
-) -> Result<Option<Obstacle>, OpError> {
+) -> Result<Option<UnpackError>, OpError> {
     let turn = Arc::clone(&node.packs.dissolving).lock_owned().await;
     let own = store.clone();
     let find = move || {
@@ -277,7 +277,7 @@ pub(super) async fn dissolve(
         .await
         .map_err(|_| OpError::stopping())?;
     if !leaving.has_room && if_full == IfFull::KeepPack {
-        return Ok(Some(Obstacle::FullDisk));
+        return Ok(Some(UnpackError::FullDisk));
     }
     let (mut files, mut running, mut entered) = (files.iter(), FuturesUnordered::new(), Vec::new());
     loop {
@@ -302,9 +302,9 @@ pub(super) async fn dissolve(
         let is_flushed = store.try_flush().await.is_ok();
         let loses_files = has_files && !(are_copied && is_flushed);
         let obstacle = if loses_files && if_full == IfFull::KeepPack {
-            Some(Obstacle::FullDisk)
+            Some(UnpackError::FullDisk)
         } else {
-            (!remove_pack(&commands, pack).await?).then_some(Obstacle::InUse)
+            (!remove_pack(&commands, pack).await?).then_some(UnpackError::InUse)
         };
         let ending = spawn_blocking(move || obstacle.is_none().then(|| leaving.finish()));
         if let Some(files @ 1..) = ending.await.ok()? {
@@ -344,7 +344,7 @@ pub(crate) async fn single_out_task(
     who: Principal,
     task: TaskId,
     if_full: IfFull,
-) -> Result<Option<Obstacle>, OpError> {
+) -> Result<Option<UnpackError>, OpError> {
     let Some(store) = store_of(node).filter(|store| store.may_be_in_pack(task)) else {
         return Ok(None);
     };
@@ -363,9 +363,9 @@ pub(crate) async fn single_out_task(
 pub(crate) async fn single_out(
     node: &Operations,
     (who, until_ms): (Principal, u64),
-    is_meant: IsMeant,
+    is_meant: UrlPredicate,
     if_full: IfFull,
-) -> Result<Vec<Singled>, OpError> {
+) -> Result<Vec<PackToRemove>, OpError> {
     let store = store_of(node).ok_or_else(OpError::stopping)?;
     let own = store.clone();
     let search = move || {
@@ -387,7 +387,7 @@ pub(crate) async fn single_out(
             dissolve(node, &store, pack, if_full).await?
         };
         if stays_whole || obstacle.is_some() {
-            left.push(Singled {
+            left.push(PackToRemove {
                 pack,
                 file,
                 obstacle,

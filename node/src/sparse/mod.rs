@@ -41,7 +41,7 @@ pub struct AskedRange {
 
 /// What the driver knows of a file's copies.
 #[derive(Debug)]
-pub(crate) struct Supply {
+pub(crate) struct ClusterCopies {
     /// The ranges that members have or are fetching.
     pub(crate) ranges: Vec<Range<u64>>,
     /// The member that may know more.

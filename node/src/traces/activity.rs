@@ -20,7 +20,7 @@ pub(crate) enum Flow {
 
 /// What has moved in one flow.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Moved {
+pub(super) struct FlowTotals {
     pub(super) first: Now,
     pub(super) last: Now,
     pub(super) bytes: u64,
@@ -32,11 +32,11 @@ type Slice = (TaskId, u64, Flow);
 
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    slices: BTreeMap<Slice, Moved>,
+    slices: BTreeMap<Slice, FlowTotals>,
     order: VecDeque<Slice>,
 }
 
-impl Moved {
+impl FlowTotals {
     fn add(&mut self, later: &Self) {
         self.last = later.last;
         self.bytes += later.bytes;
@@ -47,7 +47,7 @@ impl Moved {
 }
 
 impl Activity {
-    pub(super) fn add(&mut self, task: TaskId, flow: Flow, moved: Moved) {
+    pub(super) fn add(&mut self, task: TaskId, flow: Flow, moved: FlowTotals) {
         let slice = (task, moved.first.as_micros() / SLICE_MICROS, flow);
         if let Some(known) = self.slices.get_mut(&slice) {
             return known.add(&moved);
@@ -62,10 +62,15 @@ impl Activity {
     }
 
     /// Sums the slices of each flow that overlap the time from `began` to `ended`.
-    pub(super) fn between(&self, task: TaskId, began: Now, ended: Now) -> BTreeMap<Flow, Moved> {
+    pub(super) fn between(
+        &self,
+        task: TaskId,
+        began: Now,
+        ended: Now,
+    ) -> BTreeMap<Flow, FlowTotals> {
         let start = |second| (task, second, Flow::Source(0));
         let first = began.as_micros() / SLICE_MICROS;
-        let mut flows = BTreeMap::<Flow, Moved>::new();
+        let mut flows = BTreeMap::<Flow, FlowTotals>::new();
         for ((_, _, flow), moved) in self.slices.range(start(first)..start(u64::MAX)) {
             if began <= moved.last && moved.first <= ended {
                 let sum = flows.entry(*flow).and_modify(|sum| sum.add(moved));
@@ -84,8 +89,8 @@ mod tests {
         Now::from_micros(second * SLICE_MICROS)
     }
 
-    fn moved(first: u64, last: u64, bytes: u64) -> Moved {
-        Moved {
+    fn moved(first: u64, last: u64, bytes: u64) -> FlowTotals {
+        FlowTotals {
             first: at(first),
             last: at(last),
             bytes,

@@ -21,12 +21,12 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 pub(crate) use self::activity::Flow;
-use self::activity::{Activity, Moved};
+use self::activity::{Activity, FlowTotals};
 pub(crate) use self::requests::answer;
 pub use self::requests::start;
-use self::suppliers::Inquiry;
+use self::suppliers::PendingRequest;
 pub(crate) use self::suppliers::TraceUploads;
-use crate::names::shorten;
+use crate::telemetry::display_names::shorten;
 
 /// Counts the spans that no receiver got.
 pub const DROPPED: Metric = Metric::new(
@@ -84,7 +84,7 @@ struct Tracer {
     sampler: Sampler,
     activity: Mutex<Activity>,
     spans: mpsc::Sender<Span>,
-    inquiries: mpsc::Sender<Inquiry>,
+    inquiries: mpsc::Sender<PendingRequest>,
     metrics: Metrics,
 }
 
@@ -131,7 +131,7 @@ impl Traces {
 
     fn add(&self, now: Now, task: TaskId, flow: Flow, bytes: u64, why: Option<&SourceFailure>) {
         if let Some(tracer) = self.0.get() {
-            let moved = Moved {
+            let moved = FlowTotals {
                 first: now,
                 last: now,
                 bytes,

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout};
 
-use super::suppliers::{ASK_TIMEOUT, Inquiry, TraceUploads};
+use super::suppliers::{ASK_TIMEOUT, PendingRequest, TraceUploads};
 use super::{DROPPED, Sampler, Span, Tracer};
 use crate::Handle;
 use crate::driver::Command;
@@ -57,7 +57,7 @@ pub(crate) async fn answer(
 }
 
 /// Sends the requests until the node is gone.
-async fn send_all(node: Weak<Operations>, me: PeerId, mut waiting: mpsc::Receiver<Inquiry>) {
+async fn send_all(node: Weak<Operations>, me: PeerId, mut waiting: mpsc::Receiver<PendingRequest>) {
     let inquiries = stream::poll_fn(|context| waiting.poll_recv(context));
     let ask = |inquiry| {
         let asking = Box::pin(send(Weak::clone(&node), me, inquiry));
@@ -67,8 +67,8 @@ async fn send_all(node: Weak<Operations>, me: PeerId, mut waiting: mpsc::Receive
     inquiries.for_each_concurrent(MAX_ASKING, ask).await;
 }
 
-async fn send(node: Weak<Operations>, me: PeerId, inquiry: Inquiry) -> Result<(), OpError> {
-    let Inquiry {
+async fn send(node: Weak<Operations>, me: PeerId, inquiry: PendingRequest) -> Result<(), OpError> {
+    let PendingRequest {
         to,
         began,
         due,

@@ -35,7 +35,7 @@ pub(crate) struct TraceUploads {
 
 /// A request that is yet to be sent.
 #[derive(Debug)]
-pub(super) struct Inquiry {
+pub(super) struct PendingRequest {
     pub(super) to: PeerId,
     pub(super) began: Now,
     pub(super) due: Now,
@@ -84,7 +84,7 @@ impl Tracer {
                 known: known.take(),
             };
             let due = ended + DELAY;
-            let inquiry = Inquiry {
+            let inquiry = PendingRequest {
                 to,
                 began,
                 due,

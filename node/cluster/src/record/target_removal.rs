@@ -10,7 +10,7 @@ use dfnode_content::catalogue::Catalogue;
 use dfnode_content::image::ImageName;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskView};
-use dfnode_node::hooks::{IfFull, Obstacle};
+use dfnode_node::hooks::{IfFull, UnpackError};
 use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_source::hubs::Place;
 use dfnode_source::share::{self, is_share};
@@ -135,7 +135,10 @@ impl TargetRemoval {
             }
         }
         // This fails only at the end, because the other files may have freed the room for another try.
-        if let Some(full) = staying.into_values().find(|it| *it == Obstacle::FullDisk) {
+        if let Some(full) = staying
+            .into_values()
+            .find(|it| *it == UnpackError::FullDisk)
+        {
             return Err(OpError::failed(RemoveError::from(full).to_string()));
         }
         removed.files = gone.len().try_into().unwrap_or(u32::MAX);

@@ -10,7 +10,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_base::text::read_bytes;
 use dfnode_http::origin::Origin;
 use dfnode_node::notes::Note;
-use dfnode_node::ops::Sought;
+use dfnode_node::ops::SoughtTask;
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
 use hyper::Request;
@@ -118,9 +118,9 @@ impl Catalogue {
 
     /// The tasks of each part that an engine on this host wants of the digest in `name`. Returns `None` if this host
     /// has not read the manifest of a platform.
-    pub(crate) async fn parts_of(&self, name: ImageName) -> Option<Vec<Vec<Sought>>> {
+    pub(crate) async fn parts_of(&self, name: ImageName) -> Option<Vec<Vec<SoughtTask>>> {
         self.with_disk(move |shelf, _| {
-            let sought = |tasks: Vec<TaskId>| -> Vec<Sought> {
+            let sought = |tasks: Vec<TaskId>| -> Vec<SoughtTask> {
                 tasks.into_iter().map(|task| (task, None)).collect()
             };
             let mut all = manifests(shelf, &name.repository(), name.reference());

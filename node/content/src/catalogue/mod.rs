@@ -60,7 +60,7 @@ use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::Handle;
-use dfnode_node::hooks::Local;
+use dfnode_node::hooks::ObserverHandle;
 use dfnode_node::store::Store;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
@@ -94,7 +94,7 @@ struct LastVersion {
 /// The catalogue of one node.
 #[derive(Debug)]
 pub struct Catalogue {
-    local: Local,
+    local: ObserverHandle,
     shelf: Arc<EntryStore>,
     /// The repositories that were lately entered as public.
     public: Recent<String>,

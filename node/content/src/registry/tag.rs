@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dfnode_api::stand_in::Meaning;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_node::ops::Sought;
+use dfnode_node::ops::SoughtTask;
 use dfnode_node::{Handle, OutagePulls};
 use tokio::time::Instant;
 
@@ -122,7 +122,7 @@ impl<'a> Tag<'a> {
     }
 
     /// The parts that a current job has of `digest`, and the manifest of this host's platform, which the job may lack.
-    async fn parts_of_job(&self, digest: &str) -> Option<Vec<Vec<Sought>>> {
+    async fn parts_of_job(&self, digest: &str) -> Option<Vec<Vec<SoughtTask>>> {
         let mut found = self.topic.find(&parts_note(digest), Reach::Here).await;
         let note = found.of_pins.pop().or(found.of_job)?;
         let text = self.topic.whole(&note, MAX_PARTS_BYTES).await?;
@@ -137,7 +137,7 @@ impl<'a> Tag<'a> {
         digests.into_iter().map(|it| self.sought(it)).collect()
     }
 
-    fn sought(&self, digest: &str) -> Option<Vec<Sought>> {
+    fn sought(&self, digest: &str) -> Option<Vec<SoughtTask>> {
         Some(
             tasks_at(&self.image.at(digest).url()?)?
                 .map(|task| (task, None))

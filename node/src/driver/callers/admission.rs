@@ -10,7 +10,7 @@ use dfnode_tracker::{LocalTracker, Need, Ruling, SourceFailure, TaskFailure, Tas
 use tracing::info;
 
 use super::session::Admission;
-use super::{Callers, Waiting, earlier};
+use super::{Callers, WaitingCaller, earlier_version};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 use crate::replica::unconfirmed_for_job;
@@ -83,7 +83,8 @@ impl Callers {
                 (Ruling::Unconfirmed, Some(meta)) if meta.public && !waiting.is_compared => {
                     let age = tracker.confirmation_age(now, &task);
                     let at = Clock::instant(now);
-                    let compare = || earlier::compare(&self.context, at, caller, meta.version, age);
+                    let compare =
+                        || earlier_version::compare(&self.context, at, caller, meta.version, age);
                     waiting.comparison.call_once(compare);
                 }
                 (Ruling::Confirmed, Some(meta))
@@ -123,7 +124,13 @@ impl Callers {
     }
 
     /// Whether the task's version may be older than one that this host has delivered past the cache.
-    fn goes_back(&self, now: Now, tracker: &LocalTracker, task: TaskId, waiting: &Waiting) -> bool {
+    fn goes_back(
+        &self,
+        now: Now,
+        tracker: &LocalTracker,
+        task: TaskId,
+        waiting: &WaitingCaller,
+    ) -> bool {
         let last = self.bypassed.last(waiting.asked_for);
         last.is_some_and(|(other, age)| tracker.may_precede(now, &task, other, age))
     }
@@ -133,7 +140,7 @@ impl Callers {
         &self,
         now: Now,
         tracker: &LocalTracker,
-        waiting: &Waiting,
+        waiting: &WaitingCaller,
         version: VersionId,
     ) -> bool {
         let uncached = &self.context.news.uncached;
@@ -187,7 +194,7 @@ impl Callers {
         &self,
         tracker: &LocalTracker,
         task: TaskId,
-        waiting: &Waiting,
+        waiting: &WaitingCaller,
     ) -> (Ruling, Option<VersionId>) {
         let max_age = waiting
             .request
@@ -257,18 +264,18 @@ impl Callers {
 }
 
 /// Whether a caller wants the current version of a URL.
-fn wants_current(waiting: &Waiting) -> bool {
+fn wants_current(waiting: &WaitingCaller) -> bool {
     let request = &waiting.request;
     request.content.is_none() && request.version().is_none() && waiting.earlier.is_none()
 }
 
 /// Whether it also accepts a confirmation from before it came.
-fn takes_earlier_confirmation(waiting: &Waiting) -> bool {
+fn takes_earlier_confirmation(waiting: &WaitingCaller) -> bool {
     wants_current(waiting) && waiting.request.max_age != Some(Duration::ZERO)
 }
 
 /// A job gets an unconfirmed version only if it asks for one.
-fn needs_source(waiting: &Waiting) -> bool {
+fn needs_source(waiting: &WaitingCaller) -> bool {
     waiting.request.is_background() && !waiting.request.is_unconfirmed()
 }
 
@@ -285,7 +292,7 @@ fn age_on_arrival(
     now: Now,
     tracker: &LocalTracker,
     task: TaskId,
-    waiting: &Waiting,
+    waiting: &WaitingCaller,
 ) -> Option<Duration> {
     let request = &waiting.request;
     if request.content.is_some() || request.digest.is_some() || request.expected().is_some() {
@@ -297,7 +304,7 @@ fn age_on_arrival(
 }
 
 /// Whether a caller may get an unconfirmed version that is not public, as long as its authorization lasts.
-fn may_be_stale(waiting: &Waiting) -> bool {
+fn may_be_stale(waiting: &WaitingCaller) -> bool {
     let request = &waiting.request;
     let takes_cached =
         request.source == SourcePolicy::Never && request.max_age != Some(Duration::ZERO);

@@ -14,29 +14,29 @@ use dfnode_tracker::{TaskId, VersionId};
 use tokio::time::Instant;
 use tracing::warn;
 
-/// Keeps the list across a restart, as a JSON array of [`Saved`]. A crash loses what came after the start.
+/// Keeps the list across a restart, as a JSON array of [`SavedVersion`]. A crash loses what came after the start.
 const FILE: &str = "direct";
 /// Maximum number of remembered tasks. The oldest goes first.
 const MAX_TASKS: usize = 4096;
 const MAX_FILE_BYTES: u64 = 512 * MAX_TASKS as u64;
 
 /// A task, its version, and when the source named that, by the store's clock.
-type Saved = (TaskId, VersionId, u64);
+type SavedVersion = (TaskId, VersionId, u64);
 
 /// The last version of each task that a direct download delivered, and when the source named it.
-pub(super) struct Bypassed {
+pub(super) struct BypassedVersions {
     path: PathBuf,
     clock: SteadyClock,
     versions: BTreeMap<TaskId, (VersionId, Instant)>,
     is_saved: bool,
 }
 
-impl Bypassed {
+impl BypassedVersions {
     /// Reads the list from the data folder. A missing or damaged file counts as empty. Blocking.
     pub(super) fn load(data: &Path, clock: SteadyClock) -> Self {
         let path = data.join(FILE);
         let text = private_file::read(&path, MAX_FILE_BYTES).unwrap_or_default();
-        let saved: Vec<Saved> = serde_json::from_str(&text).unwrap_or_default();
+        let saved: Vec<SavedVersion> = serde_json::from_str(&text).unwrap_or_default();
         let versions = saved.into_iter().filter_map(|(task, version, time)| {
             let age = clock.age_of(time);
             Some((task, (version, Instant::now().checked_sub(age)?)))
@@ -58,7 +58,7 @@ impl Bypassed {
             .versions
             .iter()
             .map(|(task, (version, named))| (*task, *version, self.clock.before(named.elapsed())));
-        let text = serde_json::to_vec(&saved.collect::<Vec<Saved>>()).map_err(Into::into);
+        let text = serde_json::to_vec(&saved.collect::<Vec<SavedVersion>>()).map_err(Into::into);
         if let Err(error) = text.and_then(|text| private_file::replace(&self.path, &text)) {
             warn!(path = %self.path.display(), %error, "cannot save the versions of direct downloads");
         }
@@ -101,12 +101,12 @@ mod tests {
         );
         let (minute, now) = (Duration::from_mins(1), Instant::now());
         let clock = SteadyClock::load(data.path());
-        let mut bypassed = Bypassed::load(data.path(), clock);
+        let mut bypassed = BypassedVersions::load(data.path(), clock);
         bypassed.add(task(0), old, now - 2 * minute);
         (1..=MAX_TASKS).for_each(|number| bypassed.add(task(number), new, now - minute));
         bypassed.add(task(1), old, now - 2 * minute);
         bypassed.save();
-        let loaded = Bypassed::load(data.path(), clock);
+        let loaded = BypassedVersions::load(data.path(), clock);
         assert_eq!(loaded.versions.len(), MAX_TASKS);
         assert_eq!(loaded.last(task(0)), None);
         let (version, age) = loaded.last(task(1)).unwrap();

@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::direct::{MAX_GIVEN_PART, RETRIES, limits_of};
-use super::peer_pace::{PeerPace, Reason, Sight};
+use super::peer_pace::{PeerPace, Reason, StreamState};
 use super::report::{Context, Report};
 use super::sink::{Sink, internal};
 use super::stream::{Origin, Recipient, Stream};
@@ -288,7 +288,7 @@ impl<'a> Supplier<'a> {
         }
         let rest = self.rest();
         let limit = self.limits.iter().filter_map(Limiter::rate).min();
-        let reason = self.pace.propose(Sight {
+        let reason = self.pace.propose(StreamState {
             availability,
             host_bytes: self.context.stats.from_peers.get(),
             left_bytes: rest.end - rest.start,

@@ -11,13 +11,13 @@ use dfnode_source::Redacted;
 use dfnode_tracker::{TaskId, WaitReason};
 use tracing::info;
 
-use super::patience::{Patience, Supply};
-use super::{Callers, Waiting};
+use super::guest_monitor::{DownloadProgress, GuestMonitor};
+use super::{Callers, WaitingCaller};
 use crate::driver::context::Machines;
 use crate::driver::reads::Reads;
 use crate::driver::stats::SEPARATIONS;
 use crate::driver::tasks::Tasks;
-use crate::here::has_host_marker;
+use crate::host_local::has_host_marker;
 
 /// The task in which a caller begins: `usual`, unless this host is better off with that of the caller's authority.
 pub(super) fn first_task(tasks: &Tasks, request: &GetRequest, usual: TaskId) -> TaskId {
@@ -30,12 +30,12 @@ pub(super) fn first_task(tasks: &Tasks, request: &GetRequest, usual: TaskId) -> 
 }
 
 /// The patience of a caller that joins `task`, if other authorities may supply that.
-pub(super) fn patience_of(now: Now, request: &GetRequest, task: TaskId) -> Option<Patience> {
+pub(super) fn patience_of(now: Now, request: &GetRequest, task: TaskId) -> Option<GuestMonitor> {
     let is_host_local = has_host_marker(&request.content.as_ref()?.authority);
-    is_in_common_task(request, task).then(|| Patience::new(now, is_host_local, request.timeout))
+    is_in_common_task(request, task).then(|| GuestMonitor::new(now, is_host_local, request.timeout))
 }
 
-impl Waiting {
+impl WaitingCaller {
     /// Whether this is a guest of content that has not matched its digest yet.
     pub(super) fn awaits_digest(&self, tasks: &Tasks, task: TaskId) -> bool {
         let meta = tasks.meta(task);
@@ -133,14 +133,20 @@ impl Callers {
     }
 
     /// How far a task has come. `None` until its version is known.
-    fn supply(&self, now: Now, machines: &Machines, tasks: &Tasks, task: TaskId) -> Option<Supply> {
+    fn supply(
+        &self,
+        now: Now,
+        machines: &Machines,
+        tasks: &Tasks,
+        task: TaskId,
+    ) -> Option<DownloadProgress> {
         let (meta, tracker) = (tasks.meta(task)?, &machines.tracker);
         let (nearby, awaits_source) = tracker.bytes_nearby(now, &task).unwrap_or((0, true));
         let is_limited = matches!(
             self.wait_reason(tracker, tasks, task),
             Some(WaitReason::Room | WaitReason::Limit)
         );
-        Some(Supply {
+        Some(DownloadProgress {
             version: meta.version,
             length: meta.layout.length().unwrap_or(u64::MAX),
             here: self.context.store.readable_bytes(task),

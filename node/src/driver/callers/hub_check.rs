@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use super::report::{Context, Report};
 use super::waits::{at, changed};
-use crate::driver::tasks::Ready;
+use crate::driver::tasks::ReadableVersion;
 
 /// After this long, a caller of the whole file gets bytes as they come, and only its success waits for the check.
 /// Otherwise the proxy would take a slow download for a stalled one.
@@ -48,7 +48,7 @@ pub(super) enum Verdict {
 #[derive(Default)]
 pub(super) struct HubCheck {
     /// The copy that the verdict is about, with its epoch.
-    copy: Option<(Ready, u32)>,
+    copy: Option<(ReadableVersion, u32)>,
     verdict: Verdict,
     withheld_until: Option<Instant>,
     /// It is never aborted, because it must report a block that its read has dropped as damaged.
@@ -63,7 +63,7 @@ impl HubCheck {
         &mut self,
         context: &Context,
         (task, request): (TaskId, &Arc<Fetch>),
-        ready: &Ready,
+        ready: &ReadableVersion,
         is_complete: bool,
     ) -> Verdict {
         let Some(expected) = request.expected().filter(|_| request.content.is_none()) else {
@@ -77,7 +77,7 @@ impl HubCheck {
             return Verdict::Right;
         }
         let progress = ready.written.borrow();
-        let is_same = |(known, epoch): &(Ready, u32)| {
+        let is_same = |(known, epoch): &(ReadableVersion, u32)| {
             known.written.same_channel(&ready.written) && *epoch == progress.epoch
         };
         if !self.copy.as_ref().is_some_and(is_same) {

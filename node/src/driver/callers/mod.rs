@@ -1,31 +1,31 @@
 //! The table of local callers. `route` finds the task of each, and `serve` runs one from start to end.
 
 mod admission;
-mod audit;
 mod bypassed;
+mod byte_ranges;
 mod copies;
 mod direct;
-mod earlier;
+mod earlier_version;
 mod fallback;
 mod from_peers;
+mod guest_monitor;
 mod guests;
 mod hub_check;
 mod job;
-mod patience;
+mod last_report;
 mod peer_pace;
 mod referenced;
 mod register;
 mod replica;
 mod replica_record;
 mod report;
-mod reported;
 mod route;
-mod runs;
 mod serve;
 mod session;
 mod sink;
 mod stream;
 mod streamed;
+mod verification;
 mod wait_reason;
 mod waits;
 
@@ -40,10 +40,10 @@ use dfnode_tracker::{LocalTracker, TaskId, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::bypassed::Bypassed;
+use self::bypassed::BypassedVersions;
 use self::copies::Copies;
+use self::guest_monitor::GuestMonitor;
 pub(crate) use self::job::DownloadJob;
-use self::patience::Patience;
 use self::report::Context;
 pub(super) use self::report::Report;
 pub(crate) use self::route::has_host;
@@ -58,7 +58,7 @@ use crate::replica::Replica;
 pub(super) struct Callers {
     context: Context,
     /// The callers that are in a task.
-    waiting: BTreeMap<CallerId, Waiting>,
+    waiting: BTreeMap<CallerId, WaitingCaller>,
     replicas: BTreeMap<CallerId, Replica>,
     claims: OpenClaims,
     /// The tasks that have callers.
@@ -67,14 +67,14 @@ pub(super) struct Callers {
     joined: VecDeque<TaskId>,
     /// The number of downloads, including the direct ones and those that wait for free space.
     running: usize,
-    bypassed: Bypassed,
+    bypassed: BypassedVersions,
     copies: Copies,
     last_number: u64,
     wait_reasons_published: Now,
 }
 
 /// A caller that waits for a task.
-struct Waiting {
+struct WaitingCaller {
     request: Arc<Fetch>,
     /// The task that it asks for.
     asked_for: TaskId,
@@ -92,7 +92,7 @@ struct Waiting {
     decision: watch::Sender<Decision>,
     wait_reason: WaitReasonCell,
     /// Present while the caller is in the common task of a digest.
-    patience: Option<Patience>,
+    patience: Option<GuestMonitor>,
 }
 
 impl Callers {
@@ -108,7 +108,7 @@ impl Callers {
             }
         });
         Self {
-            bypassed: Bypassed::load(&context.data, context.store.clock()),
+            bypassed: BypassedVersions::load(&context.data, context.store.clock()),
             copies: Copies::new(),
             context,
             waiting: BTreeMap::new(),
@@ -228,7 +228,7 @@ impl Callers {
         }
     }
 
-    fn callers_of(&self, task: TaskId) -> impl Iterator<Item = (CallerId, &Waiting)> {
+    fn callers_of(&self, task: TaskId) -> impl Iterator<Item = (CallerId, &WaitingCaller)> {
         let callers = self.waiting.range(CallerId::all_of(task));
         callers.map(|(caller, waiting)| (*caller, waiting))
     }

@@ -36,7 +36,7 @@ pub(super) enum Reason {
 
 /// What a stream sees while it lacks its next block.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sight {
+pub(super) struct StreamState {
     pub(super) availability: Availability,
     /// All bytes that this host has got from peers. Its streams share the link, so only their sum shows the speed.
     pub(super) host_bytes: u64,
@@ -80,7 +80,7 @@ impl PeerPace {
     }
 
     /// Why the source should be read now, if it should.
-    pub(super) fn propose(&mut self, sight: Sight) -> Option<Reason> {
+    pub(super) fn propose(&mut self, sight: StreamState) -> Option<Reason> {
         let before = *self.host_bytes.get_or_insert(sight.host_bytes);
         match sight.availability {
             Availability::Certain => return None,
@@ -156,7 +156,7 @@ mod tests {
         let mut pace = PeerPace::default();
         let mut trials = 0;
         for second in 0..60 {
-            let mut reason = pace.propose(Sight {
+            let mut reason = pace.propose(StreamState {
                 availability: Availability::Near,
                 host_bytes: second * peers,
                 left_bytes: 400 * MB,
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_refusal_delays_all_but_absent_blocks() {
         let asks = |pace: &mut PeerPace, availability| {
-            let reason = pace.propose(Sight {
+            let reason = pace.propose(StreamState {
                 availability,
                 host_bytes: 0,
                 left_bytes: MB,

@@ -9,7 +9,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId};
 use tokio::time::Instant;
 
-use super::{Callers, Waiting};
+use super::{Callers, WaitingCaller};
 use crate::driver::context::Machines;
 use crate::driver::tasks::part_of;
 
@@ -25,7 +25,7 @@ impl Callers {
         now: Now,
         machines: &mut Machines,
         task: TaskId,
-        waiting: &Waiting,
+        waiting: &WaitingCaller,
         part: Option<Part>,
     ) {
         let request = &waiting.request;

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 
 use super::report::Context;
 use crate::driver::tasks::TaskState;
-use crate::journal::Ticket;
 use crate::replica::Replica;
+use crate::telemetry::journal::Ticket;
 
 /// How often the journal learns how far a copy is.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::job::DownloadJob;
 use super::session::Session;
-use crate::driver::compat::Inherited;
+use crate::driver::compat::LegacyTask;
 use crate::driver::stats::Bypass;
 
 pub(super) type Context = crate::driver::context::Context<Report>;
@@ -49,7 +49,7 @@ pub(in crate::driver) enum Report {
 /// What a caller does next.
 pub(in crate::driver) enum Stage {
     /// Checks whether an entry of the first release holds its file.
-    Inherit(Box<Inherited>),
+    Inherit(Box<LegacyTask>),
     /// Asks the loop for its task. It may have been moved out of another.
     Route(Option<(TaskId, Destination)>),
     /// Reads a task in the cache.

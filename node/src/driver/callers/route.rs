@@ -13,16 +13,16 @@ use tokio::sync::watch;
 use tracing::debug;
 use url::Url;
 
-use super::audit::Audit;
+use super::byte_ranges::clip;
 use super::hub_check::HubCheck;
 use super::job::DownloadJob;
+use super::last_report::LastReported;
 use super::register::just_seen;
 use super::report::Stage;
-use super::reported::LastReported;
-use super::runs::clip;
 use super::session::Session;
+use super::verification::Audit;
 use super::wait_reason::Stall;
-use super::{Callers, Waiting, guests, referenced, serve};
+use super::{Callers, WaitingCaller, guests, referenced, serve};
 use crate::driver::compat;
 use crate::driver::context::Machines;
 use crate::driver::stats::Bypass;
@@ -185,7 +185,7 @@ impl Callers {
         let (decide, decision) = watch::channel(Decision::Pending);
         let (admit, admission) = watch::channel(None);
         let owner = machines.access.owner(task);
-        let waiting = Waiting {
+        let waiting = WaitingCaller {
             request: Arc::clone(request),
             asked_for,
             file: owner.map_or(asked_for, |_| task_of(request, None)),

@@ -22,9 +22,9 @@ use tracing::{Instrument as _, debug, debug_span};
 
 use super::report::{Context, Report, Stage};
 use super::session::{Exit, Session};
-use super::{DownloadJob, direct, earlier, hub_check, referenced};
+use super::{DownloadJob, direct, earlier_version, hub_check, referenced};
+use crate::callbacks::pin_holders::WantedVersion;
 use crate::driver::tasks::{part_of, wanted};
-use crate::holders::WantedVersion;
 
 /// A caller waits for free space as long as its download would take at this rate, up to [`MAX_SPACE_WAIT`]. Waiting
 /// pays because a direct download costs the source another full copy.
@@ -38,7 +38,7 @@ const UNPACK_PAUSES: [Duration; 3] = [
 ];
 
 /// A caller and its history.
-struct Serving {
+struct ServedCaller {
     context: Context,
     job: DownloadJob,
     /// Whether it has already waited for free space.
@@ -52,7 +52,7 @@ struct Serving {
 }
 
 pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
-    let mut serving = Serving {
+    let mut serving = ServedCaller {
         context,
         job,
         has_waited: false,
@@ -64,12 +64,12 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
     while let Some(stage) = next {
         next = serving.pass(stage).await;
     }
-    let Serving { context, job, .. } = serving;
+    let ServedCaller { context, job, .. } = serving;
     drop(job);
     context.report(Report::Ended).await;
 }
 
-impl Serving {
+impl ServedCaller {
     /// Runs one stage, and returns the next unless the download has ended.
     async fn pass(&mut self, stage: Stage) -> Option<Stage> {
         let (context, job) = (&self.context, &mut self.job);
@@ -181,7 +181,7 @@ impl Serving {
             max_age: None,
             may_be_private: false,
         };
-        let Some(to) = earlier::find(&self.context, wanted).await else {
+        let Some(to) = earlier_version::find(&self.context, wanted).await else {
             return Some(Stage::Failed(why.error));
         };
         if wanted.only.is_none() {

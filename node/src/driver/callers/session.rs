@@ -17,15 +17,15 @@ use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::audit::{Audit, Audited};
+use super::byte_ranges::{beyond, bytes_in, clip};
 use super::hub_check::{HubCheck, Verdict};
+use super::last_report::LastReported;
 use super::report::Context;
-use super::reported::LastReported;
-use super::runs::{beyond, bytes_in, clip};
 use super::stream::credit_reused;
+use super::verification::{Audit, AuditResult};
 use super::waits::{at, changed};
 use crate::driver::stats::Bypass;
-use crate::driver::tasks::{Ready, TaskState, same_kind, wanted};
+use crate::driver::tasks::{ReadableVersion, TaskState, same_kind, wanted};
 
 /// Minimum interval between progress events.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -226,7 +226,7 @@ impl Session {
     }
 
     /// Accounts for cached blocks that the audit found damaged.
-    fn note_damage(&mut self, audited: &Audited) {
+    fn note_damage(&mut self, audited: &AuditResult) {
         if !audited.damaged.is_empty() {
             let runs = self.audit.still_there();
             let left = |had: &Range<u64>| clip(&runs, had);
@@ -239,7 +239,7 @@ impl Session {
         }
     }
 
-    fn start(&mut self, ready: &Ready) -> Result<(), Gone> {
+    fn start(&mut self, ready: &ReadableVersion) -> Result<(), Gone> {
         let length = ready.meta.layout.length();
         let is_same_file = |written: &watch::Receiver<_>| written.same_channel(&ready.written);
         if let Some(started) = &self.reported.started {
@@ -283,13 +283,13 @@ impl Session {
         self.request.range.is_none() && length.is_some_and(|it| it <= MAX_SMALL_FILE_BYTES)
     }
 
-    fn again(&mut self, ready: &Ready) -> Step {
+    fn again(&mut self, ready: &ReadableVersion) -> Step {
         self.start(ready)?;
         self.reported.next_progress = Some(Instant::now());
         Ok(None)
     }
 
-    fn progress(&mut self, state: &TaskState, ready: &Ready, is_complete: bool) -> Step {
+    fn progress(&mut self, state: &TaskState, ready: &ReadableVersion, is_complete: bool) -> Step {
         let written = self.written(ready);
         match written {
             // The loop learns of this too, and then opens a window or fails the task.
@@ -374,7 +374,7 @@ impl Session {
     }
 
     /// Returns the state of the file.
-    fn written(&mut self, ready: &Ready) -> Written {
+    fn written(&mut self, ready: &ReadableVersion) -> Written {
         let progress = ready.written.borrow();
         if let Some(failure) = progress.failure.clone() {
             return Written::Failed(failure.into());

@@ -11,7 +11,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId, Want};
 use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta, Reach, Versions};
 use dfnode_transport::{BlockHeader, Link, Throttle};
 
-use super::sends::{SendKey, Sent};
+use super::sends::{SendKey, UploadOutcome};
 use super::{Context, Exchange, Report};
 use crate::driver::tasks::Tasks;
 
@@ -108,7 +108,7 @@ impl DeltaUpload {
         link: &Link,
         throttle: Option<&Throttle>,
         digest: BlockDigest,
-    ) -> Option<Sent> {
+    ) -> Option<UploadOutcome> {
         let sent = self.try_send(context, link, throttle, digest).await;
         sent.map_err(|why| count_fallback(context, why)).ok()
     }
@@ -119,7 +119,7 @@ impl DeltaUpload {
         link: &Link,
         throttle: Option<&Throttle>,
         digest: BlockDigest,
-    ) -> Result<Sent, NoDelta> {
+    ) -> Result<UploadOutcome, NoDelta> {
         let Self {
             plan,
             header,
@@ -139,14 +139,14 @@ impl DeltaUpload {
         let timer = context.compression.time_delta(&delta, length);
         let outcome = link.send_compressed(*header, &delta, throttle).await;
         if outcome.ok_or(NoDelta::NoLane)?.is_err() {
-            return Ok(Sent::BrokenOff);
+            return Ok(UploadOutcome::BrokenOff);
         }
         if let Some(timer) = timer {
             timer.delivered(delta.len());
         }
         let saved = bytes.saturating_sub(delta.len() as u64);
         context.stats.delta_saved_sending.add(saved);
-        Ok(Sent::All { bytes, saved })
+        Ok(UploadOutcome::All { bytes, saved })
     }
 
     fn versions(&self, context: &Context) -> Option<Stored> {

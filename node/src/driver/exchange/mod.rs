@@ -14,19 +14,19 @@ use dfnode_tracker::{BlockIndex, LocalTracker, TaskId};
 use dfnode_transport::BlockHeader;
 
 use self::peers::Peers;
-pub(super) use self::received::Received;
+pub(super) use self::received::ReceivedBlock;
 pub(super) use self::sends::SendKey;
-use self::sends::{Ended, Sends};
+use self::sends::{EndedUpload, Sends};
 use super::mesh::Mesh;
 use super::tasks::Tasks;
 
 type Context = super::context::Context<Report>;
 
 /// The tasks whose payment is under way, with the blocks that wait for it. The blocks' permits bound their memory.
-type Payments = BTreeMap<TaskId, Vec<Received>>;
+type Payments = BTreeMap<TaskId, Vec<ReceivedBlock>>;
 
 /// A finished payment.
-pub(super) struct Paid {
+pub(super) struct PaymentDone {
     task: TaskId,
     bytes: u64,
     /// The task's share of the host's limit.
@@ -36,13 +36,13 @@ pub(super) struct Paid {
 /// An event or result from a background task.
 pub(super) enum Report {
     /// Uploads ended.
-    Sent(Vec<Ended>),
+    Sent(Vec<EndedUpload>),
     /// The download limits have let bytes through.
-    Paid(Paid),
+    Paid(PaymentDone),
     /// The disk has room for a block that waited.
-    Admitted(Received),
+    Admitted(ReceivedBlock),
     /// A compressed block was decoded.
-    Decoded(Received),
+    Decoded(ReceivedBlock),
     /// A block still waits for the disk; the tracker must not time it out.
     StillFlowing { from: PeerId, header: BlockHeader },
     /// The store found a block damaged.
@@ -87,7 +87,7 @@ impl Exchange {
     ) {
         match report {
             Report::Sent(ended) => {
-                for Ended { key, turn, sent } in ended {
+                for EndedUpload { key, turn, sent } in ended {
                     if let Some(counted) = self.sends.end(key, turn) {
                         mesh.use_link(now, &key.to);
                         self.handle_sent(now, tracker, tasks, key, sent, counted);

@@ -6,7 +6,7 @@ use dfnode_base::limits::Meter;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskId};
 
-use super::{Exchange, Paid, Received, Report};
+use super::{Exchange, PaymentDone, ReceivedBlock, Report};
 use crate::driver::tasks::Tasks;
 
 /// The most turns at the limit that one payment takes. Smaller payments would wake the event loop more often.
@@ -41,7 +41,7 @@ impl Exchange {
         self.context.spawn(async move {
             tokio::join!(of_task.take(bytes), of_host.take(bytes));
             context
-                .report(Report::Paid(Paid {
+                .report(Report::Paid(PaymentDone {
                     task,
                     bytes,
                     of_host,
@@ -55,7 +55,7 @@ impl Exchange {
         now: Now,
         tracker: &mut LocalTracker,
         tasks: &mut Tasks,
-        paid: Paid,
+        paid: PaymentDone,
     ) {
         let held = self.payments.remove(&paid.task).unwrap_or_default();
         tracker.handle_paid(now, &paid.task, paid.bytes);
@@ -71,9 +71,9 @@ impl Exchange {
         now: Now,
         tracker: &mut LocalTracker,
         tasks: &mut Tasks,
-        received: Received,
+        received: ReceivedBlock,
     ) {
-        let Received { from, header, .. } = received;
+        let ReceivedBlock { from, header, .. } = received;
         // The limit may be newer than the request.
         self.pay(tracker, tasks, header.task);
         if let Some(held) = self.payments.get_mut(&header.task)

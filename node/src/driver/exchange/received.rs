@@ -19,7 +19,7 @@ use crate::driver::tasks::Tasks;
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 
 /// A peer's block, hashed but not yet verified.
-pub(in crate::driver) struct Received {
+pub(in crate::driver) struct ReceivedBlock {
     pub(super) from: PeerId,
     pub(super) header: BlockHeader,
     body: Bytes,
@@ -30,7 +30,7 @@ pub(in crate::driver) struct Received {
     _permit: BlockPermit,
 }
 
-impl Received {
+impl ReceivedBlock {
     pub(in crate::driver) const fn new(
         from: PeerId,
         header: BlockHeader,
@@ -73,7 +73,7 @@ impl Exchange {
             };
             let (body, digest) = decoded.unwrap_or_else(|| (Bytes::new(), BlockDigest::of(&[])));
             let saved = body.len().saturating_sub(on_wire) as u64;
-            let received = Received {
+            let received = ReceivedBlock {
                 from,
                 header,
                 body,
@@ -93,9 +93,9 @@ impl Exchange {
         now: Now,
         tracker: &mut LocalTracker,
         tasks: &mut Tasks,
-        received: Received,
+        received: ReceivedBlock,
     ) {
-        let Received { from, header, .. } = received;
+        let ReceivedBlock { from, header, .. } = received;
         let has_capacity = self.context.store.write_capacity().now_or_never().is_some();
         if !has_capacity
             || !tasks.limiter(&header.task).is_unlimited()
@@ -124,9 +124,9 @@ impl Exchange {
         now: Now,
         tracker: &mut LocalTracker,
         tasks: &mut Tasks,
-        received: Received,
+        received: ReceivedBlock,
     ) {
-        let Received {
+        let ReceivedBlock {
             from,
             header,
             body,

@@ -50,32 +50,32 @@ pub(in crate::driver) struct Sends {
 struct Run {
     of: (PeerId, TaskId),
     bytes: u32,
-    uploads: FuturesUnordered<Abortable<BoxFuture<'static, Ended>>>,
+    uploads: FuturesUnordered<Abortable<BoxFuture<'static, EndedUpload>>>,
 }
 
 /// An upload that has ended.
-pub(in crate::driver) struct Ended {
+pub(in crate::driver) struct EndedUpload {
     pub(super) key: SendKey,
     pub(super) turn: u64,
-    pub(super) sent: Sent,
+    pub(super) sent: UploadOutcome,
 }
 
 struct Running {
     /// Distinguishes this upload from an earlier one of the same block, whose report may still be queued.
     turn: u64,
     abort: AbortHandle,
-    limited: Option<Limited>,
+    limited: Option<ThrottledUpload>,
 }
 
 /// An upload's state under the upload limit.
-struct Limited {
+struct ThrottledUpload {
     /// The share of the limit, which the blocks of one task for one peer have together.
     meter: Arc<Meter>,
     /// The bytes that the host's statistics already include.
     counted: Arc<AtomicU64>,
 }
 
-impl Limited {
+impl ThrottledUpload {
     /// A block may take many seconds under a limit, so its throttle counts the bytes as they leave. That excludes a whole
     /// file, whose trailer does not count.
     fn throttle(&self, context: Context, block: BlockIndex) -> Throttle {
@@ -106,7 +106,7 @@ impl Sends {
     }
 
     /// The state of a new upload, if there is a limit.
-    fn limit(&self, key: SendKey, limiter: &Limiter) -> Option<Limited> {
+    fn limit(&self, key: SendKey, limiter: &Limiter) -> Option<ThrottledUpload> {
         if limiter.is_unlimited() {
             return None;
         }
@@ -116,7 +116,7 @@ impl Sends {
             Some(other) => Arc::clone(&other.meter),
             None => Arc::new(Meter::new(limiter.clone())),
         };
-        Some(Limited {
+        Some(ThrottledUpload {
             meter,
             counted: Arc::default(),
         })
@@ -162,7 +162,7 @@ impl Exchange {
             .map(|it| it.throttle(context.clone(), key.block));
         let turn = self.sends.next;
         self.sends.next += 1;
-        let sending: BoxFuture<'static, Ended> = Box::pin(async move {
+        let sending: BoxFuture<'static, EndedUpload> = Box::pin(async move {
             let _in_use = in_use;
             let throttle = throttle.as_ref();
             let sent = if let Some((delta, digest)) = delta
@@ -181,7 +181,7 @@ impl Exchange {
                 )
                 .await
             };
-            Ended { key, turn, sent }
+            EndedUpload { key, turn, sent }
         });
         let (sending, abort) = abortable(sending);
         let of = (key.to, key.task);
@@ -237,11 +237,11 @@ impl Exchange {
         tracker: &mut LocalTracker,
         tasks: &mut Tasks,
         key: SendKey,
-        sent: Sent,
+        sent: UploadOutcome,
         counted: u64,
     ) {
         tasks.note_upload(key.task);
-        if let Sent::All { bytes, saved } = sent {
+        if let UploadOutcome::All { bytes, saved } = sent {
             self.context.stats.saved_sending.add(saved);
             tasks.count_saved(&key.task, saved);
             self.context
@@ -255,16 +255,16 @@ impl Exchange {
         }
         let SendKey { to, task, block } = key;
         match sent {
-            Sent::All { .. } => tracker.handle_block_sent(now, to, &task, block, true),
-            Sent::BrokenOff => tracker.handle_send_broken_off(now, to, &task, block),
-            Sent::Unreadable => tracker.handle_block_sent(now, to, &task, block, false),
+            UploadOutcome::All { .. } => tracker.handle_block_sent(now, to, &task, block, true),
+            UploadOutcome::BrokenOff => tracker.handle_send_broken_off(now, to, &task, block),
+            UploadOutcome::Unreadable => tracker.handle_block_sent(now, to, &task, block, false),
         }
     }
 }
 
 /// How an upload ended.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::driver) enum Sent {
+pub(in crate::driver) enum UploadOutcome {
     /// The whole block was acknowledged. Compression `saved` so many of its `bytes`.
     All { bytes: u64, saved: u64 },
     /// The receiver did not want it any more, the link is gone, or this node has no descriptor left.
@@ -282,7 +282,7 @@ async fn upload(
     version: VersionId,
     digest: Option<BlockDigest>,
     file: Option<(u32, Vec<u8>)>,
-) -> Sent {
+) -> UploadOutcome {
     let SendKey { task, block, .. } = key;
     let read = match &file {
         Some(file) => context.store.read_all(task, version, file).await,
@@ -303,21 +303,21 @@ async fn upload(
             ) =>
         {
             debug!(task = %task.short(), %block, %error, "a block to upload cannot be read yet");
-            return Sent::BrokenOff;
+            return UploadOutcome::BrokenOff;
         }
         Err(error) => {
             debug!(task = %task.short(), %block, %error, "a block to upload cannot be read");
             if let ReadError::Damaged(block) = error {
                 context.report(Report::Damaged { task, block }).await;
             }
-            return Sent::Unreadable;
+            return UploadOutcome::Unreadable;
         }
     };
     let digest = digest.or_else(|| file.as_ref().map(|_| BlockDigest::of(&body)));
     let body = context.faults.on_upload(body);
     let bytes = body.len() as u64;
     let Ok(length) = u32::try_from(bytes) else {
-        return Sent::Unreadable;
+        return UploadOutcome::Unreadable;
     };
     let frame = match digest.filter(|_| link.carries_compressed()) {
         Some(digest) => context.compression.frame_for(task, digest, &body).await,
@@ -334,14 +334,14 @@ async fn upload(
     match transmit(link, throttle, header, body, frame).await {
         Ok(on_wire) => {
             timer.delivered(on_wire);
-            Sent::All {
+            UploadOutcome::All {
                 bytes: bytes - file.map_or(0, |(_, trailer)| trailer.len() as u64),
                 saved: bytes - on_wire as u64,
             }
         }
         Err(error) => {
             trace!(task = %task.short(), %block, %error, "upload ended early");
-            Sent::BrokenOff
+            UploadOutcome::BrokenOff
         }
     }
 }

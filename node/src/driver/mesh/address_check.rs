@@ -41,7 +41,7 @@ impl Default for AddressChecks {
 
 /// Where a peer accepts connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum Reachability {
     /// At the reported address, which it advertises.
     Advertised = 0,
     /// At the reported address, but at none that it advertises.
@@ -53,7 +53,7 @@ pub(super) enum Reach {
 /// The result of a check. It names the tested record, so that a late or replayed report changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AddressReport {
-    pub(super) reach: Reach,
+    pub(super) reach: Reachability,
     pub(super) peer: PeerId,
     pub(super) generation: u64,
     pub(super) addr: SocketAddr,
@@ -80,8 +80,12 @@ impl AddressReport {
         let (ip, port) = bytes.split_first_chunk::<16>()?;
         let port = u16::from_le_bytes(port.try_into().ok()?);
         Some(Self {
-            reach: *[Reach::Advertised, Reach::Elsewhere, Reach::Nowhere]
-                .get(usize::from(*reach))?,
+            reach: *[
+                Reachability::Advertised,
+                Reachability::Elsewhere,
+                Reachability::Nowhere,
+            ]
+            .get(usize::from(*reach))?,
             peer: PeerId::from_bytes(*peer),
             generation: u64::from_le_bytes(*generation),
             addr: SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), port),
@@ -127,25 +131,29 @@ async fn report_until_reachable(
         };
         let transport = &context.transport;
         transport.send_packet(PacketKind::Address, [seen], &report.encode());
-        if reach == Reach::Advertised {
+        if reach == Reachability::Advertised {
             return;
         }
         sleep(pause).await;
     }
 }
 
-async fn locate(context: &Context, member: &Member, seen: SocketAddr) -> (Reach, SocketAddr) {
+async fn locate(
+    context: &Context,
+    member: &Member,
+    seen: SocketAddr,
+) -> (Reachability, SocketAddr) {
     if let Some(addr) = first_reached(context, member.peer, &member.addrs).await {
-        return (Reach::Advertised, addr);
+        return (Reachability::Advertised, addr);
     }
     // NAT may change the source port although the node's own port is forwarded.
     let ports = member.addrs.iter().chain([&seen]).map(SocketAddr::port);
     let mut guesses: Vec<_> = ports.map(|port| SocketAddr::new(seen.ip(), port)).collect();
     guesses.dedup();
     match first_reached(context, member.peer, &guesses).await {
-        Some(addr) if member.addrs.contains(&addr) => (Reach::Advertised, addr),
-        Some(addr) => (Reach::Elsewhere, addr),
-        None => (Reach::Nowhere, seen),
+        Some(addr) if member.addrs.contains(&addr) => (Reachability::Advertised, addr),
+        Some(addr) => (Reachability::Elsewhere, addr),
+        None => (Reachability::Nowhere, seen),
     }
 }
 
@@ -173,7 +181,7 @@ mod tests {
     #[test]
     fn a_report_has_fixed_bytes() {
         let report = AddressReport {
-            reach: Reach::Elsewhere,
+            reach: Reachability::Elsewhere,
             peer: PeerId::from_bytes([0xaa; 32]),
             generation: 7,
             addr: "10.0.0.1:65000".parse().unwrap(),

@@ -44,12 +44,12 @@ const GOSSIP_DELAY: Duration = Duration::from_secs(2);
 /// The open and pending links.
 #[derive(Default)]
 pub(in crate::driver) struct Links {
-    up: BTreeMap<PeerId, Up>,
+    up: BTreeMap<PeerId, OpenLink>,
     dialing: BTreeSet<PeerId>,
     waiting: BTreeMap<PeerId, Vec<Bytes>>,
 }
 
-struct Up {
+struct OpenLink {
     link: Link,
     since: Now,
     last_used: Now,
@@ -363,7 +363,7 @@ impl Mesh {
         let generation = self.gossip.member(&peer).map(|member| member.generation);
         self.links.up.insert(
             peer,
-            Up {
+            OpenLink {
                 link,
                 since: now,
                 last_used: now,

@@ -2,6 +2,7 @@
 
 mod address_check;
 mod departures;
+mod duplicate_identity;
 pub(crate) mod generation;
 mod host_check;
 mod joining;
@@ -9,7 +10,6 @@ mod links;
 mod messages;
 mod own_address;
 mod syncs;
-mod twins;
 mod violations;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -82,7 +82,7 @@ pub(super) struct Mesh {
     joining: Joining,
     own_address: OwnAddress,
     address_checks: AddressChecks,
-    rivals: Rivals,
+    rivals: IdentityConflicts,
     violations: Violations,
     departures: Departures,
 }
@@ -98,7 +98,7 @@ struct Syncs {
 
 /// What the loop knows about rival records.
 #[derive(Default)]
-struct Rivals {
+struct IdentityConflicts {
     /// When this node got its first peer.
     joined: Option<Now>,
     /// The addresses to dial next, and the delay before that.
@@ -118,7 +118,7 @@ impl Mesh {
             links: Links::default(),
             syncs: Syncs::default(),
             address_checks: AddressChecks::default(),
-            rivals: Rivals::default(),
+            rivals: IdentityConflicts::default(),
             violations: Violations::default(),
             departures: Departures::default(),
         };

@@ -9,7 +9,7 @@ use dfnode_transport::is_private;
 use tracing::{info, warn};
 
 use super::Mesh;
-use super::address_check::{AddressReport, Reach};
+use super::address_check::{AddressReport, Reachability};
 use crate::{Warning, WarningKind};
 
 /// The limit on learned addresses. The other places are left to the host's own.
@@ -79,20 +79,20 @@ impl Mesh {
         };
         let problem = format!("a peer cannot reach this node at {}", listed(&me.addrs));
         let warning = match reach {
-            Reach::Advertised => None,
-            Reach::Nowhere => Some(warning(
+            Reachability::Advertised => None,
+            Reachability::Nowhere => Some(warning(
                 format!(
                     "{problem}, nor at {}, where its packets come from",
                     addr.ip()
                 ),
                 forward_port(about.listen.port(), &with_any_port(addr)),
             )),
-            Reach::Elsewhere if about.has_fixed_addrs => Some(warning(
+            Reachability::Elsewhere if about.has_fixed_addrs => Some(warning(
                 problem,
                 format!("set --advertise {addr}, the address at which the peer does reach it"),
             )),
-            Reach::Elsewhere if about.is_open && !is_private(addr.ip()) => return,
-            Reach::Elsewhere => {
+            Reachability::Elsewhere if about.is_open && !is_private(addr.ip()) => return,
+            Reachability::Elsewhere => {
                 if let Some(addrs) = self.own_address.learn(now, addr) {
                     info!("{problem}, but at {addr}; advertising that address too");
                     self.gossip.set_addrs(now, addrs);

@@ -9,7 +9,7 @@ use dfnode_tracker::{Extent, Freshness, Meta, Need, Ruling, SourceFailure, Sourc
 
 use super::Reads;
 use super::requests::ReadKey;
-use crate::answers::{Confirmed, Content, has_own_rule};
+use crate::answers::{Content, LastConfirmation, has_own_rule};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 
@@ -34,7 +34,7 @@ impl Reads {
             .tracker
             .confirmation_age(now, &task)
             .filter(|_| is_public)
-            .map(|age| Confirmed {
+            .map(|age| LastConfirmation {
                 age,
                 is_fresh: ruling == Ruling::Confirmed,
             });

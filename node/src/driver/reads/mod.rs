@@ -5,13 +5,13 @@
 mod answers;
 mod content_proof;
 mod cutter;
-mod feeds;
-mod intake;
-mod questions;
+mod extent_reader;
+mod limiter;
 mod races;
-mod reading;
 mod requests;
 mod unanswered;
+mod validation;
+mod window_feeds;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -29,16 +29,16 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
-use self::intake::Intake;
-use self::questions::SharedCheck;
-pub(super) use self::questions::ask;
-use self::reading::Reading;
+use self::extent_reader::ExtentReader;
+use self::limiter::ReadLimiter;
 pub(super) use self::requests::Report;
 use self::requests::{Context, CutBlock, ExtentName, ReadEnd, ReadKey};
-use self::unanswered::Unanswered;
+use self::unanswered::UnansweredRead;
+use self::validation::SharedCheck;
+pub(super) use self::validation::ask;
 use super::context::Machines;
 use super::tasks::{Tasks, part_of};
-use crate::here;
+use crate::host_local;
 use crate::traces::Flow;
 
 /// From this number of reads on, the tracker saves signatures.
@@ -56,7 +56,7 @@ pub(super) struct Reads {
     checks: BTreeMap<CallerId, SharedCheck>,
     /// Stops the request for samples that runs for a caller when this is dropped.
     sampling: BTreeMap<CallerId, DropGuard>,
-    intake: Arc<Intake>,
+    intake: Arc<ReadLimiter>,
     /// The reads that yield to the foreground, and their rates.
     paced: Vec<((TaskId, u64), u64)>,
     /// Whether the cluster had other members at the last lease.
@@ -79,7 +79,7 @@ struct Running {
     /// Has a rate while the read yields.
     pace: Limiter,
     /// Set if the request has headers of the caller's choice and the source has yet to respond.
-    unanswered: Option<Unanswered>,
+    unanswered: Option<UnansweredRead>,
     /// Whether the read only races slow peers.
     is_race: bool,
     /// Whether it reads a pack, whose reader counts the source's bytes.
@@ -87,7 +87,7 @@ struct Running {
 }
 
 /// What the callers of a task should hear about its source.
-pub(super) enum Notice {
+pub(super) enum SourceNotice {
     /// It is sending.
     Sending(TaskId),
     /// A request has failed.
@@ -103,7 +103,7 @@ impl Reads {
             deferred: BTreeMap::new(),
             checks: BTreeMap::new(),
             sampling: BTreeMap::new(),
-            intake: Arc::new(Intake::new()),
+            intake: Arc::new(ReadLimiter::new()),
             paced: Vec::new(),
             has_peers: false,
         }
@@ -160,10 +160,10 @@ impl Reads {
         let extent = lease.extent.clone();
         let is_race = tracker.is_race(&task, lease.id);
         let unanswered =
-            (!request.headers.is_empty() && !is_race).then_some(Unanswered::Since(now));
+            (!request.headers.is_empty() && !is_race).then_some(UnansweredRead::Since(now));
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
-            request.content.is_none() && here::strip_host_marker(&request.tag).is_none();
+            request.content.is_none() && host_local::strip_host_marker(&request.tag).is_none();
         let (part, is_pack) = (part_of(request), request.pack().is_some());
         let first = request.claim().and_then(|it| it.response_for(lease.id));
         let claim = request.claim().filter(|_| first.is_some());
@@ -209,7 +209,7 @@ impl Reads {
         // This cancels an earlier read with the same key.
         self.running.insert(key, running);
         self.context.spawn(async move {
-            let mut reading = Reading::new(&context, key, is_for_other_hosts, &intake);
+            let mut reading = ExtentReader::new(&context, key, is_for_other_hosts, &intake);
             let end = stop.run_until_cancelled(reading.run(request, check)).await;
             reading.keep_begun().await;
             if let Some(end) = end {
@@ -289,11 +289,11 @@ impl Reads {
         machines: &mut Machines,
         tasks: &mut Tasks,
         report: Report,
-    ) -> Option<Notice> {
+    ) -> Option<SourceNotice> {
         if let Report::Bytes { key, .. } = &report
             && self.feeding.contains_key(key)
         {
-            return Some(Notice::Sending(key.task));
+            return Some(SourceNotice::Sending(key.task));
         }
         let report = self.handle_feed_report(tasks, report)?;
         match self.handle_race_report(now, &mut machines.tracker, report)? {
@@ -318,7 +318,7 @@ impl Reads {
                     .tracker
                     .handle_source_bytes(now, &key.task, key.lease, bytes);
                 tasks.report_limit(now, &mut machines.tracker, &key.task);
-                return Some(Notice::Sending(key.task));
+                return Some(SourceNotice::Sending(key.task));
             }
             Report::Unchanged {
                 key,
@@ -355,7 +355,9 @@ impl Reads {
                 let running = self.running.get(&key)?;
                 running.read_ahead_limit.store(limit, Ordering::Relaxed);
             }
-            Report::Resumes { key, failure } => return Some(Notice::Failed(key.task, failure)),
+            Report::Resumes { key, failure } => {
+                return Some(SourceNotice::Failed(key.task, failure));
+            }
             Report::PlainRequestAnswered { key } => {
                 if self.running.get(&key)?.unanswered.is_some() {
                     self.restart(now, machines, tasks, key);
@@ -495,7 +497,7 @@ impl Reads {
         ReadKey { task, lease }: ReadKey,
         Running { caller, extent, .. }: Running,
         end: ReadEnd,
-    ) -> Option<Notice> {
+    ) -> Option<SourceNotice> {
         let Machines { tracker, access } = machines;
         self.context
             .traces
@@ -551,7 +553,7 @@ impl Reads {
         } else {
             tracker.handle_source_end(now, &task, lease, end);
         }
-        is_told.then_some(Notice::Failed(task, failure))
+        is_told.then_some(SourceNotice::Failed(task, failure))
     }
 }
 

@@ -19,7 +19,7 @@ use crate::driver::tasks::Tasks;
 const ASK_PLAINLY_AFTER: Duration = Duration::from_secs(10);
 
 /// The state of a read with a caller's own headers, until the source responds.
-pub(super) enum Unanswered {
+pub(super) enum UnansweredRead {
     /// The request was made at this time.
     Since(Now),
     /// A request without the headers runs until this is dropped.
@@ -35,14 +35,14 @@ impl Reads {
         tasks: &Tasks,
     ) {
         for (&key, read) in &mut self.running {
-            if let Some(Unanswered::Since(since)) = read.unanswered
+            if let Some(UnansweredRead::Since(since)) = read.unanswered
                 && now - since >= ASK_PLAINLY_AFTER
                 && let Some((_, next)) = machines.access.reader_of(key.task, tasks.meta(key.task))
                 && next.request.headers.is_empty()
             {
                 let request = next.request.for_source(Extent::Probe, Vec::new());
                 let (context, stop) = (self.context.clone(), CancellationToken::new());
-                read.unanswered = Some(Unanswered::Compared {
+                read.unanswered = Some(UnansweredRead::Compared {
                     _stop: stop.clone().drop_guard(),
                 });
                 let ask = Box::pin(async move {

@@ -12,7 +12,7 @@ use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::bases::ChosenBase;
+use super::delta_bases::ChosenBase;
 use super::pieces::Suppliers;
 use super::same_kind;
 use super::state::TaskState;

@@ -16,13 +16,13 @@ use dfnode_tracker::{
 use tracing::{debug, warn};
 
 use super::entry::{Completion, FileState};
-use super::{Context, EarlyBlocks, Ready, Report, ReservedFile, Tasks, part_of, wanted};
+use super::{Context, EarlyBlocks, ReadableVersion, Report, ReservedFile, Tasks, part_of, wanted};
 use crate::driver::context::Machines;
 use crate::traces::Flow;
 
 /// What has changed after the tracker reported a task's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::driver) enum News {
+pub(in crate::driver) enum VersionChange {
     /// Nothing: the version was known.
     Known,
     /// The version or its length is new.
@@ -39,7 +39,7 @@ impl Tasks {
         machines: &mut Machines,
         task: TaskId,
         meta: Meta,
-    ) -> News {
+    ) -> VersionChange {
         if self.meta(task).is_some_and(|it| !it.is_same_version(&meta))
             && self.context.store.is_kept(task)
         {
@@ -47,7 +47,7 @@ impl Tasks {
         }
         let entry = self.entry(task);
         let is_longer_known = match &entry.meta {
-            Some(known) if *known == meta => return News::Known,
+            Some(known) if *known == meta => return VersionChange::Known,
             Some(known) if known.is_same_version(&meta) => true,
             Some(_) => {
                 entry.restart();
@@ -63,7 +63,7 @@ impl Tasks {
             // A response without a length cannot be shared, so the caller must read the source itself.
             let what = "the source does not tell how long the content is".to_owned();
             self.fail_task(now, machines, task, GetError::SourceFailed { what });
-            return News::Unfit;
+            return VersionChange::Unfit;
         }
         if is_longer_known && matches!(entry.file, FileState::Ready) {
             // The store takes the new length for the same file.
@@ -71,7 +71,7 @@ impl Tasks {
         }
         self.choose_base(now, machines, task);
         self.ensure_file(now, machines, task);
-        News::New
+        VersionChange::New
     }
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
@@ -222,7 +222,7 @@ impl Tasks {
                     machines.tracker.close_window(now, &task);
                 }
                 entry.file = FileState::Ready;
-                let ready = Ready {
+                let ready = ReadableVersion {
                     meta: meta.clone(),
                     file: file.file,
                     written: file.written,

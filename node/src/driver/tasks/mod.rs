@@ -1,10 +1,10 @@
 //! The tasks that this node holds or wants: their versions, files and completion.
 
 mod adoption;
-mod bases;
 mod completion;
-mod earlier;
-mod early;
+mod delta_bases;
+mod earlier_versions;
+mod early_blocks;
 mod entry;
 mod failures;
 mod files;
@@ -35,12 +35,12 @@ use dfnode_tracker::packed::PackedMap;
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
 
-use self::bases::HubFiles;
-pub(crate) use self::earlier::previous_id;
-pub(super) use self::early::EarlyBlocks;
+use self::delta_bases::HubFiles;
+pub(crate) use self::earlier_versions::previous_id;
+pub(super) use self::early_blocks::EarlyBlocks;
 use self::entry::{Entry, FileState};
-pub(super) use self::files::News;
-pub(super) use self::state::{Ready, TaskState};
+pub(super) use self::files::VersionChange;
+pub(super) use self::state::{ReadableVersion, TaskState};
 use self::superseded::Superseded;
 use super::context::Machines;
 

@@ -8,7 +8,7 @@ use dfnode_tracker::{BlockIndex, PieceIndex, TaskId, Tracker as _};
 
 use super::Tasks;
 use crate::driver::context::Machines;
-use crate::pieces::{MAX_LISTED, NextPull, Piece, Pieces};
+use crate::telemetry::pieces::{MAX_LISTED, NextPull, Piece, Pieces};
 
 /// The suppliers of one version's blocks.
 #[derive(Default)]

@@ -15,7 +15,7 @@ pub(in crate::driver) struct TaskState {
     /// Counts restarts. A change invalidates all earlier progress.
     pub(in crate::driver) attempt: u64,
     /// The version and its file, once both are available.
-    pub(in crate::driver) ready: Option<Ready>,
+    pub(in crate::driver) ready: Option<ReadableVersion>,
     /// The version, while it has a window instead of a file.
     pub(in crate::driver) streamed: Option<Box<Meta>>,
     /// Counts how often the task was found complete and current.
@@ -60,7 +60,7 @@ impl TaskState {
 
 /// A version that can be read.
 #[derive(Debug, Clone)]
-pub(in crate::driver) struct Ready {
+pub(in crate::driver) struct ReadableVersion {
     pub(in crate::driver) meta: Meta,
     pub(in crate::driver) file: Arc<File>,
     pub(in crate::driver) written: watch::Receiver<Progress>,

@@ -8,7 +8,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::TaskId;
 
 use super::Tasks;
-use super::early::{EarlyBlocks, MAX_ADOPTED_BYTES};
+use super::early_blocks::{EarlyBlocks, MAX_ADOPTED_BYTES};
 use super::entry::{Completion, FileState};
 use crate::driver::context::Machines;
 use crate::driver::windows::OpenWindow;

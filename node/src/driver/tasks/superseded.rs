@@ -8,8 +8,8 @@ use dfnode_store::outside::Reader;
 use dfnode_tracker::TaskId;
 
 use super::Tasks;
-use super::bases::has_deltas;
-use super::earlier::local_id;
+use super::delta_bases::has_deltas;
+use super::earlier_versions::local_id;
 use crate::driver::context::Machines;
 
 /// A superseded version stays for this long after its successor has arrived, or a peer has asked for a delta.

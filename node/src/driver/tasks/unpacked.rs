@@ -5,8 +5,8 @@ use dfnode_store::{StoredTask, version_id};
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 
 use super::Tasks;
+use crate::callbacks::unpacker::Unpacked;
 use crate::driver::context::Machines;
-use crate::unpacker::Unpacked;
 
 impl Tasks {
     /// Returns `None` if the file must stay in its pack, because its task is in use. Otherwise the task has a later

@@ -12,7 +12,7 @@ use url::Url;
 
 use super::Tasks;
 use crate::driver::context::Machines;
-use crate::names::shorten;
+use crate::telemetry::display_names::shorten;
 
 /// Tasks are listed in pages, because a list of all would stall the loop and take much memory.
 const TASKS_PER_PAGE: usize = 256;

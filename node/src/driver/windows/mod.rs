@@ -6,7 +6,7 @@
 //! its blocks by a hash, and pass them to each other; they stop waiting for one that lags. A host with a window returns
 //! its leases, and tells the coordinator only of stored blocks (`tracker/src/session/window.rs`).
 
-mod brought;
+mod earlier_read;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use self::brought::Brought;
+use self::earlier_read::EarlierRead;
 
 /// The memory of all windows. Half is for blocks ahead of the readers, and half keeps passed ones for neighbours.
 const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
@@ -49,14 +49,14 @@ pub(crate) struct Windows {
 #[derive(Default)]
 struct State {
     open: BTreeMap<Key, BTreeMap<BlockIndex, Bytes>>,
-    brought: BTreeMap<Key, Brought>,
-    places: BTreeMap<u64, Place>,
+    brought: BTreeMap<Key, EarlierRead>,
+    places: BTreeMap<u64, CursorPosition>,
     last_number: u64,
     spoilt: VecDeque<Key>,
 }
 
 /// Where a cursor is.
-struct Place {
+struct CursorPosition {
     key: Key,
     block_bytes: u64,
     /// The blocks that it has yet to read.
@@ -96,7 +96,7 @@ pub(super) struct Cursor {
     written: Option<watch::Receiver<Progress>>,
     /// Whether the store has gained a block since [`Self::take_gain`].
     has_stored: bool,
-    /// Whether the last block came from a read that [feeds the window](brought).
+    /// Whether the last block came from a read that [feeds the window](earlier_read).
     pub(super) was_brought: bool,
     poll_period: Duration,
 }
@@ -123,7 +123,7 @@ impl Windows {
     ) -> Cursor {
         let key = (task, meta.version);
         let changed = Arc::<Notify>::default();
-        let place = Place {
+        let place = CursorPosition {
             key,
             block_bytes: meta.layout.block_bytes().into(),
             moves_at: blocks.start,
@@ -252,7 +252,7 @@ impl State {
         let mut left = MAX_WINDOW_BYTES;
         let mut plans: BTreeMap<Key, (BlockSet, BlockSet)> = BTreeMap::new();
         let mut nearby: BTreeMap<Key, (u32, BlockSet)> = BTreeMap::new();
-        let mut line: Vec<&mut Place> = self.places.values_mut().collect();
+        let mut line: Vec<&mut CursorPosition> = self.places.values_mut().collect();
         line.sort_by_key(|place| place.turn.unwrap_or(u64::MAX));
         for place in line {
             let Some(blocks) = self.open.get(&place.key) else {
@@ -406,7 +406,7 @@ mod tests {
         for readers in [1, 3, 16, 100] {
             let mut state = State::default();
             for number in 0..readers {
-                let place = Place {
+                let place = CursorPosition {
                     key,
                     block_bytes,
                     rest: number * 100..10_000,

@@ -10,7 +10,7 @@ use dfnode_api::stand_in::Meaning;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
-use dfnode_node::ops::Sought;
+use dfnode_node::ops::SoughtTask;
 use dfnode_source::{Entry, Page, below, decode, is_web, normalize};
 use tokio::time::Instant;
 use url::{Position, Url};
@@ -226,7 +226,7 @@ impl<'a> Folder<'a> {
         choice.meaning(self.name())
     }
 
-    async fn sought(&self, url: Url, tag: Option<String>) -> Vec<Sought> {
+    async fn sought(&self, url: Url, tag: Option<String>) -> Vec<SoughtTask> {
         let entry = Entry {
             tag,
             ..Entry::new("", normalize(&url).unwrap_or(url))

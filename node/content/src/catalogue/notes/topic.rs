@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_http::Wait;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
-use dfnode_node::ops::Sought;
+use dfnode_node::ops::SoughtTask;
 use dfnode_node::{Handle, OutagePulls};
 use tokio::time::{Instant, sleep};
 use url::Url;
@@ -137,7 +137,7 @@ impl Topic {
     /// See [`dfnode_node::hooks::Hooks::find_files`].
     pub(crate) async fn find_files(
         &self,
-        files: &[Vec<Sought>],
+        files: &[Vec<SoughtTask>],
         asks_members: bool,
     ) -> Vec<Option<bool>> {
         self.node

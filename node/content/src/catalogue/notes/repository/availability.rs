@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_node::ops::Sought;
+use dfnode_node::ops::SoughtTask;
 use dfnode_source::hubs::{File, Place};
 
 use super::anonymous_refusals::AnonymousRefusals;
@@ -161,7 +161,7 @@ impl Repository {
         Some(stock.lacking.is_empty() && !stock.available.is_empty())
     }
 
-    async fn tasks_of(&self, file: &File) -> Vec<Sought> {
+    async fn tasks_of(&self, file: &File) -> Vec<SoughtTask> {
         let Some(Ok(fetch)) = self
             .request(&self.place)
             .map(|it| it.pinned_to(&self.place, file))

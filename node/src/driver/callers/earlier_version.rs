@@ -7,7 +7,7 @@ use dfnode_tracker::VersionId;
 use tokio::time::Instant;
 
 use super::report::{Context, Report};
-use crate::holders::{OfferedVersion, WantedVersion};
+use crate::callbacks::pin_holders::{OfferedVersion, WantedVersion};
 
 /// The last confirmed version that would do, of those that lie aside here and the one that a pin holds.
 pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Destination> {

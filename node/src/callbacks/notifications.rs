@@ -7,22 +7,22 @@ use dfnode_gossip::PeerId;
 use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
-use crate::counters::Counter;
-use crate::detours::Heartbeat;
-use crate::distances::Distances;
-use crate::holders::Holders;
-use crate::journal::Journal;
-use crate::log_bursts::Bursts;
-use crate::names::Names;
-use crate::uncached::Uncached;
-use crate::unpacker::Unpacker;
+use crate::callbacks::back_to_source::LoopHeartbeat;
+use crate::callbacks::pin_holders::Holders;
+use crate::callbacks::unpacker::Unpacker;
+use crate::telemetry::counters::Counter;
+use crate::telemetry::display_names::Names;
+use crate::telemetry::distances::Distances;
+use crate::telemetry::journal::Journal;
+use crate::telemetry::log_bursts::Bursts;
+use crate::uncached::UncachedResponses;
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
 const MAX_WAITING_HINTS: usize = 256;
 
 /// Carries news between the driver's loop and the program.
 #[derive(Debug)]
-pub(crate) struct News {
+pub(crate) struct Notifications {
     pub(crate) members: Notify,
     /// Signals that a version is whole while an earlier one is held.
     pub(crate) successors: Notify,
@@ -30,18 +30,18 @@ pub(crate) struct News {
     pub(crate) unpacker: OnceLock<Box<dyn Unpacker>>,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
-    pub(crate) uncached: Uncached,
+    pub(crate) uncached: UncachedResponses,
     /// The bytes of the blocks that a parent cluster has supplied.
     pub(crate) from_parent: Counter,
     pub(crate) distances: Distances,
     pub(crate) incidents: Arc<Incidents>,
     pub(crate) bursts: Bursts,
-    pub(crate) heartbeat: Heartbeat,
+    pub(crate) heartbeat: LoopHeartbeat,
     pub(crate) hints: mpsc::Sender<(PeerId, Bytes)>,
     pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
 
-impl News {
+impl Notifications {
     pub(crate) fn new(incidents: Arc<Incidents>) -> Self {
         let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
         Self {
@@ -51,12 +51,12 @@ impl News {
             unpacker: OnceLock::new(),
             names: Names::default(),
             journal: Journal::default(),
-            uncached: Uncached::new(),
+            uncached: UncachedResponses::new(),
             from_parent: Counter::default(),
             distances: Distances::default(),
             incidents,
             bursts: Bursts::default(),
-            heartbeat: Heartbeat::default(),
+            heartbeat: LoopHeartbeat::default(),
             hints,
             waiting_hints: Mutex::new(waiting),
         }

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Reads, Report, content_proof};
 use crate::answers::Content;
 use crate::driver::context::{DriverContext, Machines};
-use crate::here::strip_host_marker;
+use crate::host_local::strip_host_marker;
 
 /// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,7 +17,7 @@ const MAX_LINES: u32 = 40;
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// Who has asked: a user, or else the proxy or a job.
-type Asker = (Option<String>, Option<&'static str>);
+type Requester = (Option<String>, Option<&'static str>);
 
 /// The successful small downloads of the last seconds.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ struct State {
     since: Option<Instant>,
     lines: u32,
     /// The downloads without a line, while a burst lasts. The host's users bound its size.
-    counted: Option<BTreeMap<Asker, Total>>,
+    counted: Option<BTreeMap<Requester, Total>>,
 }
 
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl Drop for Reporter {
 }
 
 /// Returns the number of downloads.
-fn log(counted: Option<BTreeMap<Asker, Total>>) -> u64 {
+fn log(counted: Option<BTreeMap<Requester, Total>>) -> u64 {
     let mut files = 0;
     for ((user, via), total) in counted.unwrap_or_default() {
         files += total.files;

@@ -17,7 +17,7 @@ const MAX_AHEAD_BYTES: u64 = 2 * STEP_BYTES;
 const MAX_BROUGHT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// What one read has brought, and will bring.
-pub(super) struct Brought {
+pub(super) struct EarlierRead {
     pub(super) blocks: BTreeMap<BlockIndex, Bytes>,
     /// The blocks that are still to come.
     pub(super) rest: Range<u32>,
@@ -27,7 +27,7 @@ pub(super) struct Brought {
     charge: u64,
 }
 
-impl Brought {
+impl EarlierRead {
     pub(super) fn has_or_expects(&self, block: BlockIndex) -> bool {
         self.blocks.contains_key(&block) || self.rest.contains(&block.0)
     }
@@ -60,7 +60,10 @@ impl Windows {
 
     fn is_far_ahead(&self, key: Key) -> bool {
         let state = self.state.lock();
-        state.brought.get(&key).is_some_and(Brought::is_far_ahead)
+        state
+            .brought
+            .get(&key)
+            .is_some_and(EarlierRead::is_far_ahead)
     }
 }
 
@@ -84,7 +87,7 @@ impl OpenWindow {
         if taken + charge > MAX_BROUGHT_BYTES {
             return false;
         }
-        let brought = Brought {
+        let brought = EarlierRead {
             blocks,
             rest,
             front: 0,

@@ -15,12 +15,12 @@ const HUNG_AFTER: Duration = Duration::from_secs(6);
 
 /// What the event loop has last said about itself.
 #[derive(Debug, Default)]
-pub(crate) struct Heartbeat {
+pub(crate) struct LoopHeartbeat {
     micros: AtomicU64,
     stretch: AtomicU32,
 }
 
-impl Heartbeat {
+impl LoopHeartbeat {
     /// Records that the loop runs.
     pub(crate) fn beat(&self, now: Now) {
         self.micros.store(now.as_micros(), Relaxed);
@@ -53,7 +53,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_hung_or_stopped_loop_is_bypassed() {
-        let heartbeat = Heartbeat::default();
+        let heartbeat = LoopHeartbeat::default();
         heartbeat.beat(Clock::now());
         assert!(!heartbeat.verdict(pending()).await);
         assert!(heartbeat.verdict(ready(None)).await);

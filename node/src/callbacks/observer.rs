@@ -9,7 +9,7 @@ use dfnode_source::Page;
 use dfnode_store::Store;
 use futures::future::BoxFuture;
 
-use crate::here::HostLocal;
+use crate::host_local::HostLocal;
 
 /// Learns of a source's response before the caller does. Each request has its final endpoint and credentials. For a
 /// client of the proxy, `user` is `None`.
@@ -29,13 +29,13 @@ pub trait Observer: Any + Send + Sync {
 
 /// What an observer may keep of its node. A handle would keep the node alive for ever.
 #[derive(Debug, Clone)]
-pub struct Local {
+pub struct ObserverHandle {
     pub(crate) data: PathBuf,
     pub(crate) store: Weak<Store>,
     pub(crate) host: Arc<HostLocal>,
 }
 
-impl Local {
+impl ObserverHandle {
     /// The data folder.
     pub fn data(&self) -> &Path {
         &self.data

@@ -10,7 +10,7 @@ use dfnode_store::OpenError;
 use dfnode_transport::identity::IdentityError;
 
 use crate::control::ListenError;
-use crate::start_error::StartError;
+use crate::startup::error::StartError;
 
 /// The maximum number of files to evict at startup, because other programs may keep filling the disk. Eviction
 /// continues after a file that frees no space, since an output may be a reflink of it.

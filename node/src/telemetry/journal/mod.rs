@@ -20,7 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::batch::Batches;
 pub use self::batch::{BatchRecord, JobBatch, Totals};
 pub use self::record::{Record, Request};
-use crate::names::shorten;
+use crate::telemetry::display_names::shorten;
 
 /// The limit on ended downloads. Failures have their own, and so have the files of batches, so that a large folder
 /// pushes nothing else out.

@@ -11,15 +11,15 @@ const WINDOW: Duration = Duration::from_secs(4);
 const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A source is fast enough if it gives the whole file within this time, or else this many bytes per second.
-type Pace = (Duration, u64);
+type MinimumRate = (Duration, u64);
 /// The pace for an authority that all hosts share. If its guests leave, it sends one more copy in total.
-const USUAL_PACE: Pace = (Duration::from_secs(15), 10_000_000);
+const USUAL_PACE: MinimumRate = (Duration::from_secs(15), 10_000_000);
 /// The pace for a host-local authority such as `localhost`. If its guests leave, every host reads its own copy.
-const HOST_LOCAL_PACE: Pace = (Duration::from_secs(30), 2_000_000);
+const HOST_LOCAL_PACE: MinimumRate = (Duration::from_secs(30), 2_000_000);
 
 /// How far the download of a version has come.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Supply {
+pub(super) struct DownloadProgress {
     pub(super) version: VersionId,
     pub(super) length: u64,
     /// The bytes on this host.
@@ -34,12 +34,12 @@ pub(super) struct Supply {
 
 /// One caller's observations.
 #[derive(Debug)]
-pub(super) struct Patience {
-    pace: Pace,
+pub(super) struct GuestMonitor {
+    pace: MinimumRate,
     came: Now,
     /// After this wait the caller leaves a slow download without asking, because it would time out.
     limit: Duration,
-    last: Option<Supply>,
+    last: Option<DownloadProgress>,
     /// When this host last got a block, or was itself the cause of the wait.
     advanced: Now,
     window: Window,
@@ -64,7 +64,7 @@ impl Window {
     }
 }
 
-impl Patience {
+impl GuestMonitor {
     /// A caller with a `timeout` keeps half of that for its own authority.
     pub(super) fn new(now: Now, is_host_local: bool, timeout: Option<Duration>) -> Self {
         let (time, rate) = if is_host_local {
@@ -84,7 +84,7 @@ impl Patience {
     }
 
     /// Records the state of the download, if it has begun. Returns the bytes that were read since the last call.
-    pub(super) fn observe(&mut self, now: Now, supply: Option<Supply>) -> u64 {
+    pub(super) fn observe(&mut self, now: Now, supply: Option<DownloadProgress>) -> u64 {
         let before = std::mem::replace(&mut self.last, supply);
         let Some(supply) = &mut self.last else {
             return 0;
@@ -166,10 +166,10 @@ mod tests {
     /// Returns the second in which a guest gives up on a file of 600 MB. For each second, `state` returns how many
     /// megabytes are here and nearby.
     fn leaves(is_host_local: bool, files: u64, state: impl Fn(u64) -> (u64, u64)) -> Option<u64> {
-        let mut patience = Patience::new(at(0), is_host_local, None);
+        let mut patience = GuestMonitor::new(at(0), is_host_local, None);
         (0..1000).find(|second| {
             let (here, nearby) = state(*second);
-            let supply = Supply {
+            let supply = DownloadProgress {
                 version: VersionId::from_bytes([1; 32]),
                 length: 600 * MB,
                 here: here.min(600) * MB,
@@ -214,7 +214,7 @@ mod tests {
     fn a_refused_guest_stays_within_its_timeout() {
         let allow = |it| matches!(it, Detour::Stall { waited, .. } if waited.as_secs() >= 21);
         for (timeout, expected) in [(None, 21), (Some(Duration::from_secs(20)), 10)] {
-            let mut patience = Patience::new(at(0), false, timeout);
+            let mut patience = GuestMonitor::new(at(0), false, timeout);
             let left = (0..40).find(|second| patience.is_over(at(*second), 0, allow));
             assert_eq!(left, Some(expected));
         }
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn an_unbegun_download_is_doubted_with_backoff() {
-        let mut patience = Patience::new(at(0), false, None);
+        let mut patience = GuestMonitor::new(at(0), false, None);
         let doubts = (0..40).filter(|second| patience.is_over(at(*second), 0, |_| true));
         assert_eq!(doubts.collect::<Vec<_>>(), [4, 8, 16, 32]);
     }

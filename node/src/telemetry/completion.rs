@@ -9,9 +9,9 @@ use dfnode_source::Redacted;
 use serde_json::json;
 use tracing::{debug, info, warn};
 
-use crate::journal::Ticket;
-use crate::names::shorten;
 use crate::ops::Operations;
+use crate::telemetry::display_names::shorten;
+use crate::telemetry::journal::Ticket;
 
 const DURATION: Metric = Metric::new(
     "download_duration_seconds",
@@ -41,7 +41,7 @@ const SIZES: [(u64, &str); 5] = [
 ];
 
 /// What is known about a download from its start.
-pub(crate) struct Begun {
+pub(crate) struct DownloadStart {
     caller: Caller,
     /// The URL as the caller named it, without login and query.
     url: String,
@@ -57,7 +57,7 @@ pub(crate) struct Begun {
     ops: Weak<Operations>,
 }
 
-impl Begun {
+impl DownloadStart {
     pub(crate) fn new(
         node: &Arc<Operations>,
         caller: Caller,

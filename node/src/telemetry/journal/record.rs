@@ -8,7 +8,7 @@ use dfnode_api::principal::Principal;
 use dfnode_source::Redacted;
 use dfnode_tracker::TaskId;
 
-use crate::names::shorten;
+use crate::telemetry::display_names::shorten;
 
 /// What was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,9 +17,9 @@ use tracing::debug;
 use url::Url;
 
 use super::cutter::Cutter;
-use super::intake::Intake;
-use super::questions::SharedCheck;
+use super::limiter::ReadLimiter;
 use super::requests::{Context, CutBlock, Permit, ReadEnd, ReadKey, Report};
+use super::validation::SharedCheck;
 
 /// A response without progress ends the read, because the coordinator decides on retries.
 const RETRIES: RetryPolicy = RetryPolicy::new(
@@ -36,14 +36,14 @@ const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 ///
 /// A server may send less than requested, or the connection may break. As long as each response makes progress, the
 /// read resumes after the last byte without reporting a failure.
-pub(super) struct Reading<'a> {
+pub(super) struct ExtentReader<'a> {
     context: &'a Context,
     key: ReadKey,
     /// Whether other hosts take the response for that of the same URL.
     is_for_other_hosts: bool,
-    intake: &'a Intake,
+    intake: &'a ReadLimiter,
     heartbeat: Heartbeat,
-    cutting: Option<Cutting>,
+    cutting: Option<BlockSplitter>,
     /// The prefix of the first block that an earlier read saved.
     begun: Bytes,
     /// When an incomplete block was last saved, or a block was completed.
@@ -51,17 +51,17 @@ pub(super) struct Reading<'a> {
 }
 
 /// A version that is being read.
-struct Cutting {
+struct BlockSplitter {
     meta: Meta,
     cutter: Cutter,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ExtentReader<'a> {
     pub(super) fn new(
         context: &'a Context,
         key: ReadKey,
         is_for_other_hosts: bool,
-        intake: &'a Intake,
+        intake: &'a ReadLimiter,
     ) -> Self {
         Self {
             is_for_other_hosts,
@@ -121,7 +121,7 @@ impl<'a> Reading<'a> {
                     if self.cutting.is_none() {
                         self.cutting = self.plan(head).await;
                         let cutting = self.cutting.as_ref();
-                        let Some(Cutting { meta, cutter }) =
+                        let Some(BlockSplitter { meta, cutter }) =
                             cutting.filter(|it| !it.cutter.is_done())
                         else {
                             return Ok(None);
@@ -212,12 +212,12 @@ impl<'a> Reading<'a> {
     }
 
     /// Asks the loop which blocks to take from a response with this head.
-    async fn plan(&self, head: SourceHead) -> Option<Cutting> {
+    async fn plan(&self, head: SourceHead) -> Option<BlockSplitter> {
         let (plan, answer) = oneshot::channel();
         let key = self.key;
         self.context.report(Report::Head { key, head, plan }).await;
         let ReadPlan { meta, run } = answer.await.ok().flatten()?;
-        Some(Cutting {
+        Some(BlockSplitter {
             cutter: Cutter::new(meta.layout, run, &self.begun),
             meta,
         })
@@ -225,7 +225,7 @@ impl<'a> Reading<'a> {
 
     /// Counts the `received` bytes, and splits the wanted ones into blocks. Returns whether the extent is complete.
     async fn cut(&mut self, received: u64, mut bytes: Bytes) -> bool {
-        if let Some(Cutting { meta, .. }) = &self.cutting {
+        if let Some(BlockSplitter { meta, .. }) = &self.cutting {
             let window = (self.key.task, meta.version);
             self.context.windows.wait_for_cursors(window).await;
         }
@@ -236,7 +236,7 @@ impl<'a> Reading<'a> {
             .await;
         self.heartbeat.show(self.context, self.key, received).await;
         loop {
-            let Some(Cutting { cutter, .. }) = &mut self.cutting else {
+            let Some(BlockSplitter { cutter, .. }) = &mut self.cutting else {
                 return false;
             };
             if bytes.is_empty() || cutter.is_done() {
@@ -266,7 +266,7 @@ impl<'a> Reading<'a> {
     /// Saves an incomplete block, so that a later read can resume it.
     pub(super) async fn keep_begun(&mut self) {
         self.kept = Instant::now();
-        let Some(Cutting { meta, cutter, .. }) = &self.cutting else {
+        let Some(BlockSplitter { meta, cutter, .. }) = &self.cutting else {
             return;
         };
         if let Some((block, bytes)) = cutter.begun().filter(|_| !meta.single) {

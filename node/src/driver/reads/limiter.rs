@@ -28,7 +28,7 @@ const CALM_TIME: Duration = Duration::from_secs(1);
 const MAX_WAIT: Duration = Duration::from_mins(4);
 
 /// Shared by all reads of a node.
-pub(super) struct Intake {
+pub(super) struct ReadLimiter {
     /// One permit for each of [`MAX_UNVERIFIED_BYTES`].
     permits: Arc<Semaphore>,
     open: AtomicUsize,
@@ -39,15 +39,15 @@ pub(super) struct Intake {
 }
 
 /// Counts a read as open until it is dropped.
-pub(super) struct Open<'a>(&'a Intake);
+pub(super) struct OpenReadGuard<'a>(&'a ReadLimiter);
 
-impl Drop for Open<'_> {
+impl Drop for OpenReadGuard<'_> {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Relaxed);
     }
 }
 
-impl Intake {
+impl ReadLimiter {
     pub(super) fn new() -> Self {
         Self {
             permits: Arc::new(Semaphore::new(MAX_UNVERIFIED_BYTES as usize)),
@@ -58,12 +58,12 @@ impl Intake {
     }
 
     /// Counts a read. One that `is_first` of its file may have to wait.
-    pub(super) async fn open(&self, is_first: bool) -> Open<'_> {
+    pub(super) async fn open(&self, is_first: bool) -> OpenReadGuard<'_> {
         if is_first {
             let _ = timeout(MAX_WAIT, self.wait_in_line()).await;
         }
         self.open.fetch_add(1, Relaxed);
-        Open(self)
+        OpenReadGuard(self)
     }
 
     async fn wait_in_line(&self) {
@@ -100,7 +100,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn new_files_wait_only_for_a_busy_host() {
-        let (intake, began) = (Intake::new(), Instant::now());
+        let (intake, began) = (ReadLimiter::new(), Instant::now());
         let mut open = Vec::new();
         for _ in 0..FREE_READS {
             open.push(intake.open(true).await);

@@ -17,7 +17,7 @@ use crate::driver::DriverContext;
 use crate::handle::Handle;
 use crate::node::StartOptions;
 use crate::ops::serve_peers;
-use crate::start_error::StartError;
+use crate::startup::error::StartError;
 use crate::web::StatusPage;
 
 /// The bound sockets, which accept nothing yet.

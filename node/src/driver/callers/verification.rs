@@ -39,7 +39,7 @@ struct Running {
 }
 
 /// The result of verifying a slice.
-pub(super) struct Audited {
+pub(super) struct AuditResult {
     /// Blocks that the store dropped.
     pub(super) damaged: Vec<BlockIndex>,
     /// Whether the caller was shown them.
@@ -122,7 +122,7 @@ impl Audit {
     /// # Cancel safety
     ///
     /// Verification continues in the background, and the next call picks up the result.
-    pub(super) async fn next(&mut self, caller: &DownloadSender) -> Result<Audited, GetError> {
+    pub(super) async fn next(&mut self, caller: &DownloadSender) -> Result<AuditResult, GetError> {
         if self.running.is_none() {
             caller.caught_up().await;
             let Some(mut range) = self.unseen.pop_front() else {
@@ -155,6 +155,6 @@ impl Audit {
             }
         };
         self.closed = were_seen && damaged.is_empty();
-        Ok(Audited { damaged, were_seen })
+        Ok(AuditResult { damaged, were_seen })
     }
 }
