@@ -5,7 +5,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_api::get::{Ending, Fetch, Outcome};
+use dfnode_api::get::{DownloadResult, Fetch, Outcome};
 use dfnode_source::share::is_share;
 use dfnode_store::notes::{Note, Reach};
 use dfnode_store::{Store, TaskSummary};
@@ -56,7 +56,7 @@ impl Recorder {
     }
 
     /// This may run in the event loop.
-    pub(crate) fn finish(&self, ending: &Ending) {
+    pub(crate) fn finish(&self, ending: &DownloadResult) {
         // A download that has read the source may have gone past the cache.
         if self.is_whole
             && ending.outcome == Outcome::Done

@@ -11,5 +11,5 @@ pub mod own_listeners;
 pub mod policy;
 pub mod principal;
 pub mod sources;
-pub mod stand_in;
-pub mod wanted;
+pub mod stale_if_error;
+pub mod wanted_range;

@@ -27,13 +27,13 @@ use url::Url;
 pub use self::hub_choice::HubChoice;
 use self::hub_choice::{HubMemory, hidden_file};
 pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
-pub use self::probe::{Withheld, files_of};
+pub use self::probe::{WithheldFile, files_of};
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{Waiter, ask_or_recall};
 use crate::confinement::Confinement;
 use crate::get::{Caller, DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
-use crate::stand_in::{Filters, Meaning, StandIn, Witness};
+use crate::stale_if_error::{DescribedBy, Filters, Meaning, StaleIfError};
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
@@ -76,7 +76,7 @@ pub struct Sources {
     confinement: Confinement,
     own: OwnListeners,
     hubs: HubMemory,
-    stand_in: OnceLock<Weak<dyn StandIn>>,
+    stand_in: OnceLock<Weak<dyn StaleIfError>>,
 }
 
 const fn usage(what: String) -> GetError {
@@ -98,11 +98,11 @@ impl Sources {
     }
 
     /// Sends the questions to hubs and folders through `stand_in`. Only the first call has an effect.
-    pub fn set_stand_in(&self, stand_in: Weak<dyn StandIn>) {
+    pub fn set_stale_if_error(&self, stand_in: Weak<dyn StaleIfError>) {
         let _ = self.stand_in.set(stand_in);
     }
 
-    fn stand_in(&self, request: &Fetch) -> Option<Arc<dyn StandIn>> {
+    fn stand_in(&self, request: &Fetch) -> Option<Arc<dyn StaleIfError>> {
         let stand_in = self.stand_in.get()?.upgrade();
         stand_in.filter(|_| request.source != SourcePolicy::Only)
     }
@@ -176,7 +176,10 @@ impl Sources {
             async move {
                 let Some(stand_in) = self.stand_in(request) else {
                     return Ok((
-                        (self.describe(request, place, question).await?, Witness::Hub),
+                        (
+                            self.describe(request, place, question).await?,
+                            DescribedBy::Hub,
+                        ),
                         None,
                     ));
                 };
@@ -187,7 +190,7 @@ impl Sources {
             }
         };
         let ((file, witness), pause) = waiter.retry(ask).await?;
-        if witness == Witness::Notes {
+        if witness == DescribedBy::Notes {
             request = request.unconfirmed();
             if let Some(pause) = pause {
                 sender.set_pause(pause);
@@ -309,7 +312,7 @@ impl Sources {
             .await
     }
 
-    /// See [`StandIn::renew_access`]. The request has been [directed](Self::directed).
+    /// See [`StaleIfError::renew_access`]. The request has been [directed](Self::directed).
     #[dfnode_base::compiled_once]
     pub async fn renew_access(&self, request: &Fetch) -> bool {
         let (Some(stand_in), Some(Ok(place))) = (self.stand_in(request), Place::of(&request.url))
@@ -319,7 +322,7 @@ impl Sources {
         request.has_credentials() && stand_in.renew_access(request, &place).await == Ok(true)
     }
 
-    /// See [`StandIn::recall`].
+    /// See [`StaleIfError::recall`].
     #[dfnode_base::compiled_once]
     pub async fn recall(
         &self,

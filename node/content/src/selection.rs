@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dfnode_api::stand_in::Filters;
+use dfnode_api::stale_if_error::Filters;
 use glob::{Pattern, PatternError};
 use parking_lot::Mutex;
 use regex::Regex;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_api::access::Separation;
+use dfnode_api::access::SeparationReason;
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_gossip::EventKind;
 
@@ -84,7 +84,7 @@ impl Stats {
         for why in Bypass::ALL {
             why.count(metrics, 0);
         }
-        for why in Separation::ALL {
+        for why in SeparationReason::ALL {
             metrics.add(SEPARATIONS, &[("reason", why.label())], 0);
         }
         for kind in EVENT_KINDS {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::get::{Caller, Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
-use dfnode_api::stand_in::{Filters, Meaning};
+use dfnode_api::stale_if_error::{Filters, Meaning};
 use dfnode_http::classify;
 use dfnode_source::pack::{PackedFile, is_in_store};
 use dfnode_source::{Inspection, Page, is_web};

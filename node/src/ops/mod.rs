@@ -67,7 +67,7 @@ use crate::web::pages;
 pub use crate::web::pages::answer;
 pub use dfnode_api::principal::{Principal, Right};
 #[doc(hidden)]
-pub use dfnode_api::stand_in::{Filters, Meaning};
+pub use dfnode_api::stale_if_error::{Filters, Meaning};
 #[doc(hidden)]
 pub use dfnode_source::Inspection;
 pub use dfnode_source::{Entry, Page};

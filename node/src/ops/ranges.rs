@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, SourcePolicy};
 use dfnode_api::principal::Principal;
-use dfnode_api::wanted::part_of;
+use dfnode_api::wanted_range::part_of;
 use dfnode_gossip::Member;
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, TaskId};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, Weak};
 
-use dfnode_api::get::{Caller, Ending, Fetch, GetError, Outcome, SourcePolicy, TraceParent};
+use dfnode_api::get::{
+    Caller, DownloadResult, Fetch, GetError, Outcome, SourcePolicy, TraceParent,
+};
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_http::Incident;
 use dfnode_source::Redacted;
@@ -81,7 +83,7 @@ impl DownloadStart {
     }
 
     /// Records the download. This may run in the event loop.
-    pub(crate) fn finish(self, ending: &Ending) {
+    pub(crate) fn finish(self, ending: &DownloadResult) {
         // The files of such a pack come one by one, so no download has failed.
         if self.packed_files.is_none() || !matches!(ending.outcome, Outcome::Failed(_)) {
             self.measure(ending);
@@ -111,7 +113,7 @@ impl DownloadStart {
         self.trace(&node, ending, user.as_deref());
     }
 
-    fn measure(&self, ending: &Ending) {
+    fn measure(&self, ending: &DownloadResult) {
         let (metrics, seconds) = (&self.metrics, ending.duration.as_secs_f64());
         let outcome = [("outcome", ending.outcome.label())];
         metrics.observe(DURATION, DURATION_BUCKETS, &outcome, seconds);
@@ -142,7 +144,7 @@ impl DownloadStart {
         }
     }
 
-    fn log(&self, node: &Operations, ending: &Ending, user: Option<&str>) {
+    fn log(&self, node: &Operations, ending: &DownloadResult, user: Option<&str>) {
         let summary = &ending.summary;
         macro_rules! log {
             ($level:ident, $error:expr, $message:literal) => {
@@ -191,7 +193,7 @@ impl DownloadStart {
         }
     }
 
-    fn trace(&self, node: &Operations, ending: &Ending, user: Option<&str>) {
+    fn trace(&self, node: &Operations, ending: &DownloadResult, user: Option<&str>) {
         let Some(mut span) = node.traces.begin_download(self.parent, ending) else {
             return;
         };

@@ -11,7 +11,7 @@ mod suppliers;
 
 use std::sync::OnceLock;
 
-use dfnode_api::get::Ending;
+use dfnode_api::get::DownloadResult;
 pub use dfnode_api::get::TraceParent;
 use dfnode_base::metrics::{Metric, Metrics};
 use dfnode_gossip::Now;
@@ -142,7 +142,11 @@ impl Traces {
     }
 
     /// The span of a download, if it is traced.
-    pub(crate) fn begin_download(&self, parent: Option<TraceParent>, it: &Ending) -> Option<Span> {
+    pub(crate) fn begin_download(
+        &self,
+        parent: Option<TraceParent>,
+        it: &DownloadResult,
+    ) -> Option<Span> {
         let (sampler, times) = (self.0.get()?.sampler, (it.began, it.began + it.duration));
         let mut span = Span::new(parent, ("download", SpanKind::Server), times);
         let task = it.task.map(|task| task.short());
@@ -151,7 +155,7 @@ impl Traces {
     }
 
     /// Emits the span of a download that has ended, adds its child spans, and asks the suppliers for theirs.
-    pub(crate) fn end_download(&self, span: Span, ending: &Ending) {
+    pub(crate) fn end_download(&self, span: Span, ending: &DownloadResult) {
         let Some(tracer) = self.0.get() else { return };
         if let Some((waited, origin)) = ending.first_byte {
             let (what, began) = (("wait for first byte", SpanKind::Internal), span.began);

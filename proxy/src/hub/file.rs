@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::stand_in::Witness;
+use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_content::catalogue::notes::{Notes, is_of_nothing};
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
@@ -98,14 +98,14 @@ pub(super) async fn serve(
         return Ok(crate::error_response::forbidden(&blocked));
     }
     if let Some(mut pinned) = pinned.clone() {
-        if witness == Witness::Notes {
+        if witness == DescribedBy::Notes {
             pinned.source = SourcePolicy::Never;
         }
         Catalogue::of(&shared.node)
             .pinned(None, place.revision.clone(), pinned)
             .await;
     }
-    if witness == Witness::Hub {
+    if witness == DescribedBy::Hub {
         if site.hub == Hub::HuggingFace {
             shared.hubs.described.insert(key, file.clone());
         }
@@ -117,7 +117,7 @@ pub(super) async fn serve(
     }
     *described = pinned.filter(|_| !is_head);
     let about = headers_of(site, &file, witness).ok_or(Bypass::Response)?;
-    let is_made_here = witness == Witness::Notes
+    let is_made_here = witness == DescribedBy::Notes
         && file.length == Some(0)
         && file.digest.as_deref().is_some_and(is_of_nothing);
     if !is_head && !is_made_here {
@@ -166,7 +166,7 @@ pub(super) async fn with_owner(shared: &ProxyContext, place: Place, headers: &He
 }
 
 enum FileMetadata {
-    File(File, Witness),
+    File(File, DescribedBy),
     /// The notes say that this commit lacks the file.
     Absent {
         commit: String,
@@ -189,7 +189,7 @@ async fn describe(
     let (notes, fetch, place) = (Arc::clone(&shared.notes), fetch.clone(), place.clone());
     let asking = Box::pin(async move { notes.describe(&fetch, &place, question).await });
     match shared.hubs.outlasting_its_client(asking).await {
-        Ok(Ok(file)) => Ok(FileMetadata::File(file, Witness::Hub)),
+        Ok(Ok(file)) => Ok(FileMetadata::File(file, DescribedBy::Hub)),
         // The client must see the hub's own words.
         Ok(Err(SourceFailure::Refused { .. })) => {
             shared.stats.refusals.add(1);
@@ -203,7 +203,7 @@ async fn describe(
         Err(recalled) => {
             shared.stats.outage_responses.add(1);
             Ok(match recalled.file {
-                Some(file) => FileMetadata::File(file, Witness::Notes),
+                Some(file) => FileMetadata::File(file, DescribedBy::Notes),
                 None => FileMetadata::Absent {
                     commit: recalled.commit,
                 },
@@ -213,7 +213,7 @@ async fn describe(
 }
 
 /// The headers from which a client learns a file's commit and digest. `None` if it has no digest.
-fn headers_of(site: &Site, file: &File, witness: Witness) -> Option<HeaderMap> {
+fn headers_of(site: &Site, file: &File, witness: DescribedBy) -> Option<HeaderMap> {
     let (mut headers, tag) = (HeaderMap::new(), format!("\"{}\"", file.digest.as_ref()?));
     let octets = HeaderValue::from_static("application/octet-stream");
     headers.insert(CONTENT_TYPE, octets);
@@ -227,7 +227,7 @@ fn headers_of(site: &Site, file: &File, witness: Witness) -> Option<HeaderMap> {
     if site.hub == Hub::HuggingFace {
         set(&mut headers, COMMIT, file.revision.clone());
     }
-    if witness == Witness::Notes {
+    if witness == DescribedBy::Notes {
         headers.insert(WARNING, STAND_IN);
     }
     Some(headers)
@@ -276,7 +276,7 @@ impl Ranged<'_> {
         if !is_fresh && of_hub.get(COMMIT)? != file.revision.as_str() {
             return None;
         }
-        let about = headers_of(self.site, file, Witness::Hub)?;
+        let about = headers_of(self.site, file, DescribedBy::Hub)?;
         Some(sparse::respond(
             shared,
             got.answer.into_body(),
@@ -292,7 +292,7 @@ struct Read<'a> {
     site: &'a Site,
     place: &'a Place,
     file: File,
-    witness: Witness,
+    witness: DescribedBy,
     about: HeaderMap,
     /// The client gives up soon after this time, unless the response has begun.
     head_due: Instant,
@@ -322,7 +322,7 @@ impl Read<'_> {
                  and download it again",
             ));
         }
-        if self.witness == Witness::Notes {
+        if self.witness == DescribedBy::Notes {
             fetch.source = SourcePolicy::Never;
         }
         let failed = || {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::stand_in::Witness;
+use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::upstream::credential::Credential;
 use dfnode_http::{AUTHORIZATION_TTL, Recent};
 use dfnode_source::hubs::{File, Place};
@@ -34,7 +34,7 @@ pub(super) fn repository_key(place: &Place) -> Key {
 #[derive(Debug)]
 pub(crate) struct Hubs {
     /// The files that a HEAD was answered for. Each authorizes one GET.
-    pub(super) announced: Recent<(Credential, Key), (File, Witness)>,
+    pub(super) announced: Recent<(Credential, Key), (File, DescribedBy)>,
     /// What the hub last said of each file, for sparse readers. An entry authorizes nothing.
     pub(super) described: Recent<(Credential, Key), File>,
     /// When the listing of each repository was last relayed.

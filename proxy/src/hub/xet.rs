@@ -1,6 +1,6 @@
 //! Hides the hub's offer of Xet, whose client would go past the node, unless the file cannot be read without it.
 
-use dfnode_api::stand_in::Witness;
+use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::upstream::set;
 use dfnode_http::Body;
 use dfnode_node::get::Fetch;
@@ -41,7 +41,7 @@ pub(super) fn hide(answer: &mut Response<Body>) {
 pub(super) async fn offer(
     shared: &ProxyContext,
     site: &Site,
-    (fetch, place, witness): (&Fetch, &Place, Witness),
+    (fetch, place, witness): (&Fetch, &Place, DescribedBy),
     mut answer: Response<Body>,
 ) -> Result<Response<Body>, Bypass> {
     let is_library = fetch
@@ -51,7 +51,7 @@ pub(super) async fn offer(
     // During an outage the library must see the hub's failure, or it would advise installing Xet.
     if site.hub != Hub::HuggingFace
         || !is_needed(&answer)
-        || witness == Witness::Notes && !is_library
+        || witness == DescribedBy::Notes && !is_library
     {
         return Ok(answer);
     }

@@ -6,7 +6,7 @@ use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use tracing::debug;
 
-use super::{Access, CallerId, Decision, Dismissal, Output, must_await_digest};
+use super::{Access, CallerId, Decision, Output, Rejection, must_await_digest};
 
 /// The source's response to an authorization request or a content proof.
 #[derive(Debug, Clone)]
@@ -109,19 +109,19 @@ impl Access {
         };
         applicant.is_refused |= is_denial(&failure);
         // One file's failure ends the check of a pack, and the source may have refused another.
-        let may_stand_in = !is_denial(&failure)
+        let may_serve_stale = !is_denial(&failure)
             && !applicant.is_barred(meta.version)
             && applicant.request.pack().is_none();
         // Public content is no secret, so it is served while the source is down.
         let is_public = meta.public && !applicant.refusals.anonymous;
         let age = AUTHORIZATION_TTL_SOURCE_DOWN;
-        let is_known = may_stand_in
+        let is_known = may_serve_stale
             && (is_public || known.is_granted(now, meta.version, applicant.credential, age));
         debug!(task = %caller.task.short(), %failure, is_known, "the source did not confirm a caller");
         if is_known {
             self.decide(caller, Decision::Granted(meta.version));
         } else {
-            self.dismiss(caller, Dismissal::Failed(failure.into()));
+            self.dismiss(caller, Rejection::Failed(failure.into()));
         }
     }
 
@@ -138,7 +138,7 @@ impl Access {
         applicant.is_refused |= is_refused;
         if is_refused && !is_web(&applicant.request.url) {
             // This caller can renew its credential, or open its file again, and go on.
-            self.dismiss(caller, Dismissal::Failed(failure.clone().into()));
+            self.dismiss(caller, Rejection::Failed(failure.clone().into()));
         }
     }
 }

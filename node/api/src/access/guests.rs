@@ -19,12 +19,12 @@ use std::collections::BTreeSet;
 use dfnode_tracker::{Meta, TaskId, VersionId};
 use tracing::info;
 
-use super::{Access, Answer, CallerId, Decision, Destination, Dismissal, Output, is_denial};
+use super::{Access, Answer, CallerId, Decision, Destination, Output, Rejection, is_denial};
 use crate::get::{GetError, GetRequest};
 
 /// Why a caller leaves the common task of a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Separation {
+pub enum SeparationReason {
     /// Its authority sent no samples.
     Unproved,
     /// The download did not match the digest, was abandoned, or failed otherwise.
@@ -33,7 +33,7 @@ pub enum Separation {
     Slow,
 }
 
-impl Separation {
+impl SeparationReason {
     /// Every reason.
     pub const ALL: [Self; 3] = [Self::Unproved, Self::Failed, Self::Slow];
 
@@ -64,10 +64,10 @@ pub fn must_await_digest(request: &GetRequest, meta: &Meta) -> bool {
 
 impl Access {
     /// Moves a caller to the task of its own authority, unless it is leaving anyway.
-    pub fn separate(&mut self, caller: CallerId, why: Separation) {
+    pub fn separate(&mut self, caller: CallerId, why: SeparationReason) {
         let stays = |decision: &Decision| !matches!(decision, Decision::Dismissed(_));
         if self.applicant(caller).is_some_and(|it| stays(&it.decision)) {
-            self.dismiss(caller, Dismissal::Moved(Destination::OwnAuthority(why)));
+            self.dismiss(caller, Rejection::Moved(Destination::OwnAuthority(why)));
         }
     }
 
@@ -112,9 +112,9 @@ impl Access {
             }
         };
         if is_final || !is_in_common_task(&applicant.request, task) {
-            self.dismiss(caller, Dismissal::Failed(error));
+            self.dismiss(caller, Rejection::Failed(error));
         } else {
-            self.separate(caller, Separation::Unproved);
+            self.separate(caller, SeparationReason::Unproved);
         }
     }
 }

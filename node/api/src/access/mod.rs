@@ -17,16 +17,16 @@
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
 //! enough only if the bytes were read from the same authority; `guests.rs` has the rule for other bytes.
 //!
-//! While a hub is down, a pin may stand in for its authorization. [`kept`] says for whom.
+//! While a hub is down, a pin may stand in for its authorization. [`kept_access`] says for whom.
 //!
 //! [`Access`] is a pure state machine: facts and the time go in, and [`Output`]s come out. Only it can grant.
 
 mod answers;
 mod authorizations;
-mod bases;
 mod credentials;
+mod delta_bases;
 mod guests;
-pub mod kept;
+pub mod kept_access;
 mod moves;
 #[cfg(test)]
 mod tests;
@@ -43,7 +43,7 @@ use dfnode_tracker::{Meta, TaskId, VersionId};
 pub use self::answers::{Answer, is_denial};
 use self::authorizations::Authorizations;
 pub use self::credentials::{Credential, task_of, task_of_url};
-pub use self::guests::{Separation, is_in_common_task, must_await_digest};
+pub use self::guests::{SeparationReason, is_in_common_task, must_await_digest};
 use crate::get::{Fetch, GetError, SourcePolicy};
 
 /// A local caller while it waits for one task. Later callers have higher numbers.
@@ -73,12 +73,12 @@ pub enum Decision {
     /// The caller may read this version, and no other.
     Granted(VersionId),
     /// The caller must leave the task.
-    Dismissed(Dismissal),
+    Dismissed(Rejection),
 }
 
 /// Why a caller gets nothing from its task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Dismissal {
+pub enum Rejection {
     /// The download fails for this caller only.
     Failed(GetError),
     /// The caller belongs to another task.
@@ -108,7 +108,7 @@ pub enum Destination {
     /// An earlier version of its task, which the source confirmed so long ago.
     Earlier(VersionId, Duration),
     /// The task that only its own authority supplies.
-    OwnAuthority(Separation),
+    OwnAuthority(SeparationReason),
 }
 
 /// What the loop must do.
@@ -388,7 +388,7 @@ impl Access {
             } else {
                 Output::Decided(
                     caller,
-                    Decision::Dismissed(Dismissal::Failed(GetError::NoSource)),
+                    Decision::Dismissed(Rejection::Failed(GetError::NoSource)),
                 )
             };
             match &output {
@@ -403,7 +403,7 @@ impl Access {
     }
 
     /// Makes a caller leave its task.
-    pub fn dismiss(&mut self, caller: CallerId, why: Dismissal) {
+    pub fn dismiss(&mut self, caller: CallerId, why: Rejection) {
         self.decide(caller, Decision::Dismissed(why));
     }
 

@@ -3,7 +3,7 @@
 use dfnode_tracker::{Meta, TaskId};
 use tracing::info;
 
-use super::{Access, CallerId, Credential, Destination, Dismissal, task_of};
+use super::{Access, CallerId, Credential, Destination, Rejection, task_of};
 use crate::get::{GetError, GetRequest};
 
 /// Maximum number of private tasks that later callers are sent to directly.
@@ -57,7 +57,7 @@ impl Access {
         }
         self.redirected_here
             .insert(task_of(&applicant.request, None));
-        self.dismiss(caller, Dismissal::Moved(Destination::ThisHost));
+        self.dismiss(caller, Rejection::Moved(Destination::ThisHost));
     }
 
     /// Moves a caller to the private task of its secrets, ignoring its other headers.
@@ -80,9 +80,9 @@ impl Access {
         let is_single = meta.is_some_and(|meta| meta.single);
         let own = task_of(&applicant.request, Some(owner.as_owner()));
         let why = if is_single && (own == caller.task || !owner.is_some()) {
-            Dismissal::Direct
+            Rejection::Direct
         } else if own == caller.task {
-            Dismissal::Failed(GetError::Changed)
+            Rejection::Failed(GetError::Changed)
         } else {
             let url = dfnode_source::Redacted(&applicant.request.url);
             info!(%url, task = %own.short(), "the source answers callers differently; keeping their copies apart");
@@ -91,7 +91,7 @@ impl Access {
             }
             self.private_tasks
                 .insert((task_of(&applicant.request, None), owner.as_owner()));
-            Dismissal::Moved(Destination::Private)
+            Rejection::Moved(Destination::Private)
         };
         self.dismiss(caller, why);
     }

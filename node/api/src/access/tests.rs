@@ -130,11 +130,11 @@ impl Scene {
                         assert_eq!(version, self.meta.version);
                         Is::Granted
                     }
-                    Decision::Dismissed(Dismissal::Failed(_) | Dismissal::Unavailable(_)) => {
+                    Decision::Dismissed(Rejection::Failed(_) | Rejection::Unavailable(_)) => {
                         Is::Failed
                     }
-                    Decision::Dismissed(Dismissal::Moved(_)) => Is::Moved,
-                    Decision::Dismissed(Dismissal::Direct) => Is::Direct,
+                    Decision::Dismissed(Rejection::Moved(_)) => Is::Moved,
+                    Decision::Dismissed(Rejection::Direct) => Is::Direct,
                 },
                 Output::Ask(..)
                 | Output::Prove(..)

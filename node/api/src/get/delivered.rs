@@ -18,7 +18,7 @@ const CHUNKS_PER_STREAM: usize = 2;
 
 /// The ranges that a stream has delivered, and their hash.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Delivered {
+pub(super) struct DeliveredRanges {
     /// The ranges, in order. The reader filled any gaps from elsewhere.
     runs: Vec<Range<u64>>,
     hash: Box<blake3::Hasher>,
@@ -26,7 +26,7 @@ pub(super) struct Delivered {
     file: Option<Arc<File>>,
 }
 
-impl Delivered {
+impl DeliveredRanges {
     pub(super) fn add(&mut self, file: &Arc<File>, at: u64, bytes: &[u8]) {
         self.file = Some(Arc::clone(file));
         let end = at + bytes.len() as u64;

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::ending::{Ending, Tally};
+use super::result::{DownloadResult, ResultCollector};
 use super::{GetError, GetEvent, GetProgress, OutputSlot, WaitReasonCell};
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
@@ -40,7 +40,7 @@ pub struct Watch {
 
 impl Watch {
     /// The facts so far, without a duration and an outcome. `None` once it has ended.
-    pub fn so_far(&self) -> Option<Ending> {
+    pub fn so_far(&self) -> Option<DownloadResult> {
         let shared = self.shared.upgrade()?;
         shared.tally().as_ref().map(|tally| tally.so_far().clone())
     }
@@ -88,7 +88,7 @@ struct Shared {
     ready: Notify,
     fetched: Notify,
     left: CancellationToken,
-    tally: Mutex<Option<Tally>>,
+    tally: Mutex<Option<ResultCollector>>,
 }
 
 /// At most a restart, a start, one merged progress and an end.
@@ -137,8 +137,8 @@ impl Download {
 
     /// Has `record` called once when the download ends, before the caller learns of that. It must not block.
     #[doc(hidden)]
-    pub fn on_end(&self, record: impl FnOnce(Ending) + Send + 'static) {
-        *self.shared.tally() = Some(Tally::new(record));
+    pub fn on_end(&self, record: impl FnOnce(DownloadResult) + Send + 'static) {
+        *self.shared.tally() = Some(ResultCollector::new(record));
     }
 
     /// Lets others follow a download whose [end](Self::on_end) is recorded.
@@ -362,7 +362,7 @@ impl Shared {
         self.queue.lock()
     }
 
-    fn tally(&self) -> MutexGuard<'_, Option<Tally>> {
+    fn tally(&self) -> MutexGuard<'_, Option<ResultCollector>> {
         self.tally.lock()
     }
 

@@ -54,11 +54,11 @@ pub struct Fetch {
     #[serde(skip)]
     draft: DraftOffer,
     #[serde(skip)]
-    proxied: Option<Box<Proxied>>,
+    proxied: Option<Box<ProxyClient>>,
     #[serde(skip)]
     expected: Option<Arc<Expected>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    supplied: Option<Box<Supplied>>,
+    supplied: Option<Box<SuppliedSource>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     after: Option<Box<Url>>,
     /// Like `after`. Users can list task ids, so this proves no right and cannot be set over the control socket.
@@ -94,7 +94,7 @@ enum DraftOffer {
 
 /// What the proxy knows about its client.
 #[derive(Clone, PartialEq, Eq)]
-struct Proxied {
+struct ProxyClient {
     trace_parent: Option<TraceParent>,
     /// The bytes that the client reads in order, if it does. A request that prefetches asks for more.
     streamed: Option<(u64, Option<u64>)>,
@@ -103,7 +103,7 @@ struct Proxied {
 /// The file or helper that a caller brings. Over the control socket, the node asks for the descriptor.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Supplied {
+struct SuppliedSource {
     /// The program behind the descriptor, unless that is a file.
     helper: Option<PathBuf>,
     #[serde(skip)]
@@ -330,7 +330,7 @@ impl Fetch {
     #[doc(hidden)]
     #[must_use]
     pub fn for_proxy(mut self, trace_parent: Option<TraceParent>) -> Self {
-        self.proxied = Some(Box::new(Proxied {
+        self.proxied = Some(Box::new(ProxyClient {
             trace_parent,
             streamed: None,
         }));
@@ -398,10 +398,10 @@ impl Fetch {
     #[doc(hidden)]
     #[must_use]
     pub fn with_descriptor(mut self, descriptor: Descriptor, helper: Option<PathBuf>) -> Self {
-        self.supplied = Some(Box::new(Supplied {
+        self.supplied = Some(Box::new(SuppliedSource {
             helper,
             descriptor: Some(Arc::new(descriptor)),
-            ..Supplied::default()
+            ..SuppliedSource::default()
         }));
         self
     }

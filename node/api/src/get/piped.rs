@@ -12,7 +12,7 @@ use tokio::net::unix::pipe::Receiver;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
-pub(super) struct Piped {
+pub(super) struct PipeReader {
     pipe: Receiver,
     /// The offset of the pipe's next byte in the content.
     pub(super) at: u64,
@@ -24,7 +24,7 @@ pub(super) struct Piped {
     pub(super) repeated: blake3::Hasher,
 }
 
-impl Piped {
+impl PipeReader {
     pub(super) fn new(file: &File, first: u64) -> io::Result<Self> {
         Ok(Self {
             pipe: Receiver::from_file(file.try_clone()?)?,

@@ -13,11 +13,10 @@ use dfnode_tracker::{Digest, TaskId, VersionId, WaitReason};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
-use super::background;
-use super::delivered::{Delivered, read_chunk};
+use super::delivered::{DeliveredRanges, read_chunk};
 use super::download::merge_runs;
-use super::piped::Piped;
-use super::{Download, GetError, GetEvent, GetProgress, Started};
+use super::piped::PipeReader;
+use super::{Download, GetError, GetEvent, GetProgress, Started, background};
 
 /// How many further stall timeouts a range request waits after a restart, so that its delivered bytes can be compared.
 const STALLS_IN_DOUBT: u32 = 5;
@@ -55,7 +54,7 @@ pub struct ByteStream {
     download: Option<Download>,
     file: Option<Arc<File>>,
     /// Present if the file is a pipe.
-    piped: Option<Box<Piped>>,
+    piped: Option<Box<PipeReader>>,
     task: Option<TaskId>,
     version: Option<VersionId>,
     length: Option<u64>,
@@ -72,9 +71,9 @@ pub struct ByteStream {
     readable: u64,
     /// All readable ranges.
     runs: Vec<Range<u64>>,
-    delivered: Delivered,
+    delivered: DeliveredRanges,
     /// What was delivered before the last chunk, once that has been read.
-    front: Option<Delivered>,
+    front: Option<DeliveredRanges>,
     /// Whether the download restarted, so that the delivered bytes must be compared with the new file.
     in_doubt: bool,
     seen: GetProgress,
@@ -110,7 +109,7 @@ impl ByteStream {
             stop: last.map(|last| last.saturating_add(1)),
             readable: first,
             runs: Vec::new(),
-            delivered: Delivered::default(),
+            delivered: DeliveredRanges::default(),
             front: None,
             in_doubt: false,
             seen: GetProgress::default(),
@@ -452,7 +451,7 @@ impl ByteStream {
                 self.task = Some(task);
                 self.length = length;
                 if file.is_pipe() {
-                    self.piped = Some(Box::new(Piped::new(&file.0, self.first)?));
+                    self.piped = Some(Box::new(PipeReader::new(&file.0, self.first)?));
                 }
                 self.file = Some(file.0);
             }

@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 use url::Url;
 
 use super::pinned_hubs::{PinnedHubs, RepositoryId};
-use super::probe::{Down, Listing, Probe, Withheld, files_of, is_same_commit};
+use super::probe::{HubDown, Listing, Probe, WithheldFile, files_of, is_same_commit};
 use super::{SourceSettings, Sources};
 use crate::get::{Fetch, GetError, SourcePolicy};
 
@@ -203,19 +203,19 @@ impl HubChoice<'_> {
     }
 
     /// What the upstream withholds, if it has answered the request with `error`.
-    pub fn withheld_by(&self, error: &GetError) -> Option<Withheld> {
+    pub fn withheld_by(&self, error: &GetError) -> Option<WithheldFile> {
         let failure = if let GetError::SourceRefused { status } = *error {
             SourceFailure::Refused { status }
         } else {
             (*error == GetError::NotFound).then_some(SourceFailure::NotFound)?
         };
         let place = self.upstream.clone();
-        Some(Withheld { place, failure })
+        Some(WithheldFile { place, failure })
     }
 
     /// Asks the upstream for `files` until it withholds one.
     #[dfnode_base::compiled_once]
-    pub async fn find_withheld(&self, mut files: Vec<Place>) -> Option<Withheld> {
+    pub async fn find_withheld(&self, mut files: Vec<Place>) -> Option<WithheldFile> {
         for file in &mut files {
             file.endpoint.clone_from(&self.upstream.endpoint);
         }
@@ -225,7 +225,7 @@ impl HubChoice<'_> {
 
     /// Whether the model comes from the vendor. Unless something is known to be `withheld`, the upstream is asked.
     #[dfnode_base::compiled_once]
-    pub async fn leads_to_vendor(&self, withheld: Option<&Withheld>) -> bool {
+    pub async fn leads_to_vendor(&self, withheld: Option<&WithheldFile>) -> bool {
         if !self.suits_vendor() {
             return false;
         }
@@ -278,7 +278,7 @@ impl HubChoice<'_> {
     }
 
     /// Applies the rule to a name without a pin. Returns `None` if a hub is down, or the upstream withholds nothing.
-    async fn compare_hubs(&self, withheld: Option<&Withheld>) -> Option<bool> {
+    async fn compare_hubs(&self, withheld: Option<&WithheldFile>) -> Option<bool> {
         let probe = self.probe(Wait::PATIENT);
         let page = match probe.list(&top_of(&self.upstream)).await.ok()? {
             Listing::Shown(page) => page,
@@ -286,7 +286,7 @@ impl HubChoice<'_> {
             Listing::Refused | Listing::Missing => return Some(self.is_mirror),
         };
         let path = match withheld {
-            Some(Withheld { place, failure }) => {
+            Some(WithheldFile { place, failure }) => {
                 let is_listed = page.entries.iter().any(|it| it.path == place.path);
                 (is_listed || *failure != SourceFailure::NotFound).then(|| place.path.clone())?
             }
@@ -316,7 +316,7 @@ impl HubChoice<'_> {
     }
 
     /// Whether the vendor has what the upstream has `shown`, and wants a login too. It is first asked for `path`.
-    async fn vendor_agrees(&self, shown: Option<&Page>, path: &str) -> Result<bool, Down> {
+    async fn vendor_agrees(&self, shown: Option<&Page>, path: &str) -> Result<bool, HubDown> {
         let probe = self.probe(Wait::PATIENT);
         let page = match probe.list(&top_of(&self.vendor)).await? {
             Listing::Shown(page) => page,

@@ -19,7 +19,7 @@ const QUESTION: Question = Question {
 };
 
 /// The hub has failed, or has not answered in time.
-pub(super) struct Down;
+pub(super) struct HubDown;
 
 /// A hub's answer for the top folder of a revision.
 pub(super) enum Listing {
@@ -30,7 +30,7 @@ pub(super) enum Listing {
 
 /// A file that a hub refuses or lacks.
 #[derive(Debug)]
-pub struct Withheld {
+pub struct WithheldFile {
     /// The file.
     pub place: Place,
     /// The hub's answer.
@@ -46,7 +46,7 @@ pub(super) struct Probe<'a> {
 
 impl Probe<'_> {
     /// Lists the first page of `top`.
-    pub(super) async fn list(&self, top: &Place) -> Result<Listing, Down> {
+    pub(super) async fn list(&self, top: &Place) -> Result<Listing, HubDown> {
         let read = self.read(top)?;
         match self.in_time(&read, self.source.list(&read, None)).await? {
             Ok(page) => Ok(Listing::Shown(page)),
@@ -54,12 +54,15 @@ impl Probe<'_> {
             Err(SourceFailure::NotFound) if !self.source.is_hub_replaced(&read, top).await => {
                 Ok(Listing::Missing)
             }
-            Err(_) => Err(Down),
+            Err(_) => Err(HubDown),
         }
     }
 
     /// Asks for `files` until the hub withholds one.
-    pub(super) async fn find_withheld(&self, files: &[Place]) -> Result<Option<Withheld>, Down> {
+    pub(super) async fn find_withheld(
+        &self,
+        files: &[Place],
+    ) -> Result<Option<WithheldFile>, HubDown> {
         let (first, rest) = files.split_at(files.len().min(1));
         for batch in [first].into_iter().chain(rest.chunks(PARALLEL_QUESTIONS)) {
             let asking: Vec<_> = batch.iter().map(|file| self.ask(file)).collect();
@@ -72,23 +75,23 @@ impl Probe<'_> {
         Ok(None)
     }
 
-    async fn ask(&self, file: &Place) -> Result<Option<Withheld>, Down> {
+    async fn ask(&self, file: &Place) -> Result<Option<WithheldFile>, HubDown> {
         let read = self.read(file)?;
         let asking = self.source.describe(&read, file, QUESTION);
         match self.in_time(&read, asking).await? {
             Ok(_) => Ok(None),
             Err(failure @ (SourceFailure::Refused { .. } | SourceFailure::NotFound)) => {
                 let place = file.clone();
-                Ok(Some(Withheld { place, failure }))
+                Ok(Some(WithheldFile { place, failure }))
             }
-            Err(_) => Err(Down),
+            Err(_) => Err(HubDown),
         }
     }
 
-    fn read(&self, place: &Place) -> Result<ReadRequest, Down> {
+    fn read(&self, place: &Place) -> Result<ReadRequest, HubDown> {
         let mut request = self.caller.clone();
         request.drop_credentials();
-        request.url = place.url().map_err(|_| Down)?;
+        request.url = place.url().map_err(|_| HubDown)?;
         Ok(request.for_source(Extent::Probe, Vec::new()))
     }
 
@@ -96,11 +99,11 @@ impl Probe<'_> {
         &self,
         read: &ReadRequest,
         asking: impl Future<Output = T>,
-    ) -> Result<T, Down> {
+    ) -> Result<T, HubDown> {
         select! {
             biased;
             answer = asking => Ok(answer),
-            _ = Box::pin(self.source.lapse(read, self.wait)) => Err(Down),
+            _ = Box::pin(self.source.lapse(read, self.wait)) => Err(HubDown),
         }
     }
 }

@@ -11,7 +11,7 @@ use tracing::info;
 use url::Url;
 
 use crate::get::{Fetch, GetError, WaitReasonCell};
-use crate::stand_in::{Answer, Attempt};
+use crate::stale_if_error::{Answer, Attempt};
 
 /// The pauses before further attempts at a listing, or at a hub's digest.
 pub const RETRY_PAUSES: [Duration; 4] = [

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_api::stand_in::Meaning;
+use dfnode_api::stale_if_error::Meaning;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
 use dfnode_node::ops::SoughtTask;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Decision, Destination, Dismissal, Unavailable};
+use dfnode_api::access::{CallerId, Decision, Destination, Rejection, Unavailable};
 use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
@@ -47,7 +47,7 @@ impl Callers {
                     if only.is_some_and(|only| only != meta.version) =>
                 {
                     let why = match waiting.earlier {
-                        Some(_) => Dismissal::Failed(GetError::NoSource),
+                        Some(_) => Rejection::Failed(GetError::NoSource),
                         None => unavailable(tasks, task, GetError::NoSource),
                     };
                     access.dismiss(caller, why);
@@ -55,15 +55,15 @@ impl Callers {
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
                     if !is_confirmed && needs_source(waiting) =>
                 {
-                    access.dismiss(caller, Dismissal::Failed(unconfirmed_for_job()));
+                    access.dismiss(caller, Rejection::Failed(unconfirmed_for_job()));
                 }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(_))
                     if !is_confirmed && waiting.request.version().is_none() && goes_back() =>
                 {
                     info!(url = %tasks.url(task), task = %task.short(), "the cached version is older than one that a direct download delivered");
                     let why = match waiting.request.source {
-                        SourcePolicy::Never => Dismissal::Failed(GetError::NoSource),
-                        SourcePolicy::Auto | SourcePolicy::Only => Dismissal::Direct,
+                        SourcePolicy::Never => Rejection::Failed(GetError::NoSource),
+                        SourcePolicy::Auto | SourcePolicy::Only => Rejection::Direct,
                     };
                     access.dismiss(caller, why);
                 }
@@ -73,12 +73,12 @@ impl Callers {
                     let what =
                         "it does not confirm that the cached version comes from an allowed host";
                     let what = what.to_owned();
-                    access.dismiss(caller, Dismissal::Failed(GetError::SourceFailed { what }));
+                    access.dismiss(caller, Rejection::Failed(GetError::SourceFailed { what }));
                 }
                 (Ruling::Unconfirmed, Some(meta)) if !meta.public && !may_be_stale(waiting) => {
                     let what = "it cannot be reached, and allows no use of its earlier response";
                     let what = what.to_owned();
-                    access.dismiss(caller, Dismissal::Failed(GetError::SourceFailed { what }));
+                    access.dismiss(caller, Rejection::Failed(GetError::SourceFailed { what }));
                 }
                 (Ruling::Unconfirmed, Some(meta)) if meta.public && !waiting.is_compared => {
                     let age = tracker.confirmation_age(now, &task);
@@ -108,7 +108,7 @@ impl Callers {
                     has_admitted = true;
                 }
                 (Ruling::Unshared, _) if !is_dismissed => {
-                    access.dismiss(caller, Dismissal::Direct);
+                    access.dismiss(caller, Rejection::Direct);
                     self.context.stats.unshared.add(1);
                     info!(url = %tasks.url(task), task = %task.short(), "the response that other callers are receiving has no strong validator and is too old for this caller; reading the source for it alone");
                 }
@@ -173,7 +173,7 @@ impl Callers {
         if let Some(newer) = newer
             && waiting.admission.borrow().is_none()
         {
-            return machines.access.dismiss(caller, Dismissal::Moved(newer));
+            return machines.access.dismiss(caller, Rejection::Moved(newer));
         }
         waiting.is_compared = true;
         self.admit(now, machines, tasks, caller.task);
@@ -184,7 +184,7 @@ impl Callers {
     pub(in crate::driver) fn end_blocked(&self, machines: &mut Machines) {
         for (caller, waiting) in &self.waiting {
             if let Err(blocked) = self.context.policy.check_fetch(&waiting.request) {
-                let why = Dismissal::Failed(blocked.into());
+                let why = Rejection::Failed(blocked.into());
                 machines.access.dismiss(*caller, why);
             }
         }
@@ -279,12 +279,12 @@ fn needs_source(waiting: &WaitingCaller) -> bool {
     waiting.request.is_background() && !waiting.request.is_unconfirmed()
 }
 
-fn unavailable(tasks: &Tasks, task: TaskId, error: GetError) -> Dismissal {
+fn unavailable(tasks: &Tasks, task: TaskId, error: GetError) -> Rejection {
     let private = tasks
         .meta(task)
         .filter(|it| !it.public)
         .map(|it| it.version);
-    Dismissal::Unavailable(Box::new(Unavailable { error, private }))
+    Rejection::Unavailable(Box::new(Unavailable { error, private }))
 }
 
 /// How old the task's confirmation was when the caller came. Content that a digest names does not age.

@@ -1,7 +1,7 @@
 //! Direct downloads, which read from the source and bypass both peers and the cache.
 
 use dfnode_api::get::{GetError, GetEvent, GetSummary};
-use dfnode_api::wanted::part_of;
+use dfnode_api::wanted_range::part_of;
 use dfnode_base::ambient;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};

@@ -1,6 +1,6 @@
 //! Decides how a caller goes on when its task cannot serve it.
 
-use dfnode_api::access::{Destination, Dismissal, Separation, is_in_common_task};
+use dfnode_api::access::{Destination, Rejection, SeparationReason, is_in_common_task};
 use dfnode_api::get::{ContentName, GetError, GetEvent, Gone, SourcePolicy};
 use dfnode_http::Incident;
 use dfnode_tracker::Extent;
@@ -35,21 +35,21 @@ impl Session {
         }))
     }
 
-    pub(super) fn leave(&mut self, why: Dismissal, state: &TaskState) -> Step {
+    pub(super) fn leave(&mut self, why: Rejection, state: &TaskState) -> Step {
         Ok(Some(match why {
-            Dismissal::Failed(error) => {
+            Rejection::Failed(error) => {
                 self.sender.fail(error);
                 Exit::Ended
             }
-            Dismissal::Direct => {
+            Rejection::Direct => {
                 self.announce_restart()?;
                 Exit::Direct(Bypass::Unshareable, None)
             }
-            Dismissal::Unavailable(why) => Exit::Unavailable {
+            Rejection::Unavailable(why) => Exit::Unavailable {
                 why,
                 has_started: self.reported.started.is_some(),
             },
-            Dismissal::Moved(to) => {
+            Rejection::Moved(to) => {
                 self.restart(state)?;
                 Exit::Moved(to)
             }
@@ -62,8 +62,8 @@ impl Session {
         if is_in_common_task(&self.request, self.caller.task)
             && !self.request.content.iter().any(is_own)
         {
-            let to = Destination::OwnAuthority(Separation::Failed);
-            return self.leave(Dismissal::Moved(to), state);
+            let to = Destination::OwnAuthority(SeparationReason::Failed);
+            return self.leave(Rejection::Moved(to), state);
         }
         if state.is_contradicted && self.can_ask_plainly(&error) {
             self.fall_back(

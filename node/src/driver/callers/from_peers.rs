@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_api::get::{GetError, GetEvent, GetSummary, SourcePolicy};
-use dfnode_api::wanted::wanted;
+use dfnode_api::wanted_range::wanted;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_http::Incident;
 use dfnode_source::{ReadStep, Redacted, ResumableRead};

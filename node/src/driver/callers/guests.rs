@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use dfnode_api::access::{Separation, is_in_common_task, must_await_digest};
+use dfnode_api::access::{SeparationReason, is_in_common_task, must_await_digest};
 use dfnode_api::get::{ContentName, GetRequest, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_source::Redacted;
@@ -124,9 +124,9 @@ impl Callers {
                 let lengths = waiting.request.expected().zip(supply);
                 let is_other = lengths.is_some_and(|(own, supply)| own.length() != supply.length);
                 if is_other || tasks.is_disputed(caller.task) {
-                    machines.access.separate(caller, Separation::Failed);
+                    machines.access.separate(caller, SeparationReason::Failed);
                 } else if is_over {
-                    machines.access.separate(caller, Separation::Slow);
+                    machines.access.separate(caller, SeparationReason::Slow);
                 }
             }
         }
@@ -157,7 +157,12 @@ impl Callers {
     }
 
     /// Counts and logs a caller's move out of the common task `from`. Returns its new task.
-    pub(super) fn separate(&self, request: &GetRequest, from: TaskId, why: Separation) -> TaskId {
+    pub(super) fn separate(
+        &self,
+        request: &GetRequest,
+        from: TaskId,
+        why: SeparationReason,
+    ) -> TaskId {
         let own = request.content.as_ref().map_or(from, ContentName::own_task);
         let reason = why.label();
         self.context

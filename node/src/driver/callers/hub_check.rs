@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::get::{Fetch, GetError, SourcePolicy};
-use dfnode_api::wanted::checks_git_digest;
+use dfnode_api::wanted_range::checks_git_digest;
 use dfnode_base::ambient;
 use dfnode_source::hubs::{Expected, Mismatch};
 use dfnode_store::{Progress, ReadError};

@@ -9,7 +9,7 @@ use dfnode_api::get::{
     CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone, Started,
     UNCONFIRMED_NOTE,
 };
-use dfnode_api::wanted::takes_stream;
+use dfnode_api::wanted_range::takes_stream;
 use dfnode_base::ambient::Clock;
 use dfnode_store::Progress;
 use dfnode_store::outside::Reader;

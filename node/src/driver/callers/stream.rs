@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dfnode_api::get::{
     DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, SourcePolicy, Started,
 };
-use dfnode_api::wanted::wanted;
+use dfnode_api::wanted_range::wanted;
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_source::hubs::{Expected, FileHasher};

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{Decision, Dismissal, Unavailable, must_await_digest};
+use dfnode_api::access::{Decision, Rejection, Unavailable, must_await_digest};
 use dfnode_api::get::{GetError, GetSummary, SourcePolicy};
-use dfnode_api::wanted::takes_stream;
+use dfnode_api::wanted_range::takes_stream;
 use dfnode_base::ambient::Clock;
 use dfnode_tracker::Meta;
 use tokio::sync::watch;
@@ -138,7 +138,7 @@ impl Session {
                     error: GetError::SourceFailed { what },
                     private: None,
                 };
-                return self.leave(Dismissal::Unavailable(Box::new(why)), &state);
+                return self.leave(Rejection::Unavailable(Box::new(why)), &state);
             }
             Err(Stop::NeedsSource) => {
                 return self.fail_for_lack_of_space(no_space, meta.layout.length());

@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dfnode_api::access::{Access, CallerId, Dismissal, Separation, is_denial};
+use dfnode_api::access::{Access, CallerId, Rejection, SeparationReason, is_denial};
 use dfnode_api::get::{Claim, Fetch};
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
@@ -371,7 +371,7 @@ impl Reads {
             }
             Report::AuthorityResponds(caller) => {
                 if tasks.meta(caller.task).is_none() {
-                    machines.access.separate(caller, Separation::Slow);
+                    machines.access.separate(caller, SeparationReason::Slow);
                 }
             }
             Report::Answer {
@@ -546,7 +546,7 @@ impl Reads {
         if next.is_some_and(|(_, it)| is_refused || failure.is_over_quota() && !it.is_over_quota) {
             if is_refused && matches!(extent, Extent::Validate { .. }) {
                 // The next caller's answer would admit this one too.
-                access.dismiss(caller, Dismissal::Failed(failure.clone().into()));
+                access.dismiss(caller, Rejection::Failed(failure.clone().into()));
             }
             // A refusal or a quota applies to one caller only, so retry the lease on behalf of the next.
             self.start(now, machines, tasks, task, Lease { id: lease, extent });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dfnode_api::access::must_await_digest;
 use dfnode_api::get::{Fetch, GetError};
-use dfnode_api::wanted::{checks_git_digest, takes_stream};
+use dfnode_api::wanted_range::{checks_git_digest, takes_stream};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
 use dfnode_store::{About, Against, PutError, ReserveError, UnsavedHold, Wanted};

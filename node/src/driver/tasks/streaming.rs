@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use dfnode_api::get::GetError;
-use dfnode_api::wanted::{takes_stream, wanted};
+use dfnode_api::wanted_range::{takes_stream, wanted};
 use dfnode_gossip::Now;
 use dfnode_tracker::TaskId;
 

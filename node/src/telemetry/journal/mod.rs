@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_api::get::{Caller, Download, Ending, Fetch, GetError, Outcome, WaitReason, Watch};
+use dfnode_api::get::{
+    Caller, Download, DownloadResult, Fetch, GetError, Outcome, WaitReason, Watch,
+};
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::{Clock, unix_millis};
 use dfnode_gossip::Now;
@@ -154,7 +156,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn end(&self, ticket: Ticket, ending: &Ending) {
+    pub(crate) fn end(&self, ticket: Ticket, ending: &DownloadResult) {
         let state = &mut *self.0.lock();
         let Some(running) = state.running.remove(&ticket.0) else {
             return;
@@ -274,7 +276,7 @@ fn running_records(state: MutexGuard<'_, State>) -> impl Iterator<Item = Record>
 }
 
 impl Running {
-    fn record(&self, ending: &Ending) -> Record {
+    fn record(&self, ending: &DownloadResult) -> Record {
         let summary = &ending.summary;
         let mut request = self.request.lock().clone();
         // Only a version shows that a URL needs no login: a source may be down, or call a private file missing.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use dfnode_api::access::task_of;
-use dfnode_api::stand_in::Meaning;
+use dfnode_api::stale_if_error::Meaning;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;

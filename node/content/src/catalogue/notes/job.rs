@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use dfnode_api::access::kept::Token;
+use dfnode_api::access::kept_access::Token;
 use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;

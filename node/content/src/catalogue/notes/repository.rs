@@ -20,7 +20,7 @@ mod refusals;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::stand_in::Meaning;
+use dfnode_api::stale_if_error::Meaning;
 use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;

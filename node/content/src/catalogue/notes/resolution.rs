@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_api::stand_in::Meaning;
+use dfnode_api::stale_if_error::Meaning;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Hub, Place};

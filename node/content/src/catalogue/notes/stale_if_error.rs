@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
-use dfnode_api::stand_in::{Answer, Attempt, Filters, Meaning, StandIn, Witness};
+use dfnode_api::stale_if_error::{Answer, Attempt, DescribedBy, Filters, Meaning, StaleIfError};
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
@@ -88,7 +88,7 @@ impl Notes {
     /// Makes these notes answer for the node's own callers, and hear of all refusals on this host, as long as they exist.
     pub fn stand_in(self: &Arc<Self>) {
         let notes = Arc::downgrade(self);
-        self.node.sources().set_stand_in(notes);
+        self.node.sources().set_stale_if_error(notes);
         let notes = Arc::downgrade(self);
         self.node.routes().report_refusals_to(notes);
     }
@@ -393,13 +393,13 @@ async fn recall_file(
     Some(recalled)
 }
 
-impl StandIn for Notes {
+impl StaleIfError for Notes {
     fn file<'a>(
         self: Arc<Self>,
         attempt: Attempt<'a>,
         place: &'a Place,
         question: Question,
-    ) -> Answer<'a, (File, Witness)> {
+    ) -> Answer<'a, (File, DescribedBy)> {
         Box::pin(async move {
             match self
                 .ask_file(
@@ -411,8 +411,11 @@ impl StandIn for Notes {
                 )
                 .await
             {
-                Ok(answer) => Ok((answer?, Witness::Hub)),
-                Err(noted) => Ok((noted.file.ok_or(SourceFailure::NotFound)?, Witness::Notes)),
+                Ok(answer) => Ok((answer?, DescribedBy::Hub)),
+                Err(noted) => Ok((
+                    noted.file.ok_or(SourceFailure::NotFound)?,
+                    DescribedBy::Notes,
+                )),
             }
         })
     }

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dfnode_api::stand_in::Meaning;
+use dfnode_api::stale_if_error::Meaning;
 use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{Hub, is_hash};
 use dfnode_tracker::Extent;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::kept::Token;
+use dfnode_api::access::kept_access::Token;
 use dfnode_http::{LoginAttempt, RefusalListener, ResponseClass, classify};
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dfnode_api::access::kept::{Standing, Token};
+use dfnode_api::access::kept_access::{Token, TokenStatus};
 use dfnode_http::Lapse;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
@@ -17,20 +17,20 @@ use crate::catalogue::notes::repository::refusals::IS_ASKING;
 use crate::catalogue::notes::repository::{Repository, WantedFiles};
 use crate::catalogue::notes::state::Notes;
 
-const fn standing_after(lapse: Lapse) -> Standing {
+const fn standing_after(lapse: Lapse) -> TokenStatus {
     match lapse {
-        Lapse::Down => Standing::Down,
-        Lapse::Late => Standing::Undecided,
+        Lapse::Down => TokenStatus::Down,
+        Lapse::Late => TokenStatus::Undecided,
     }
 }
 
 impl Repository {
     /// Asks the hub for a `file` that exists, with only the token, and notes a refusal.
     #[dfnode_base::compiled_once]
-    pub(super) async fn ask(&self, caller: &Fetch, token: &Token, file: &Place) -> Standing {
+    pub(super) async fn ask(&self, caller: &Fetch, token: &Token, file: &Place) -> TokenStatus {
         let (notes, mut request) = (&self.notes, token.alone_in(caller));
         let Ok(url) = file.url() else {
-            return Standing::Undecided;
+            return TokenStatus::Undecided;
         };
         request.url = url;
         let (source, read) = (
@@ -39,11 +39,11 @@ impl Repository {
         );
         let asking = async {
             match notes.ask_hub(&request, file, false).await {
-                Ok(_) => Standing::Accepted,
+                Ok(_) => TokenStatus::Accepted,
                 Err(SourceFailure::NotFound) if source.is_hub_replaced(&read, file).await => {
-                    Standing::Down
+                    TokenStatus::Down
                 }
-                Err(failure) => Standing::of(&failure),
+                Err(failure) => TokenStatus::of(&failure),
             }
         };
         let standing = select! {
@@ -51,7 +51,7 @@ impl Repository {
             standing = IS_ASKING.scope((), Box::pin(asking)) => standing,
             lapse = Box::pin(source.lapse(&read, Notes::wait_of_clients())) => standing_after(lapse),
         };
-        if standing == Standing::Refused {
+        if standing == TokenStatus::Refused {
             self.write_refusal(token).await;
         }
         standing
@@ -106,7 +106,7 @@ impl Repository {
 
     /// Those of the `pins` that admit the token to the place.
     #[dfnode_base::compiled_once]
-    async fn admitting(&self, token: &Token, pins: Vec<Pin>, standing: Standing) -> Vec<Pin> {
+    async fn admitting(&self, token: &Token, pins: Vec<Pin>, standing: TokenStatus) -> Vec<Pin> {
         let (path, mut all) = (&self.place.path, Vec::new());
         for pin in pins {
             let mut scopes = vec![pin.each_file(), pin.whole()];

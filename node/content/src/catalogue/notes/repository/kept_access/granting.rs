@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::kept::{History, Standing, Token};
+use dfnode_api::access::kept_access::{History, Token, TokenStatus};
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_http::AUTHORIZATION_TTL;
@@ -326,7 +326,7 @@ impl Repository {
             is_ungated: Some(is_ungated),
         };
         // Nobody has noted refusals while the job was read.
-        if self.ask(author, &token, sample).await == Standing::Accepted {
+        if self.ask(author, &token, sample).await == TokenStatus::Accepted {
             let mut scopes = vec![Scope::Listing, term.whole(&listing.id()?)];
             // A later pin has no lineage if a host with release 0.5.0 makes it.
             if !is_ungated && listing.holds_few() {

@@ -1,4 +1,4 @@
-//! The notes of pins that keep access alive. [`dfnode_api::access::kept`] has the rule.
+//! The notes of pins that keep access alive. [`dfnode_api::access::kept_access`] has the rule.
 //!
 //! Such a pin carries a term, and has its other notes under [names of their own](super::Topic::of_pins), which only an
 //! admitted caller's search reads. While a repository has a term, hosts note which files its hub gives to each token.

@@ -1,6 +1,6 @@
 //! What a pin says about access to one repository.
 
-use dfnode_api::access::kept::Token;
+use dfnode_api::access::kept_access::Token;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::Place;

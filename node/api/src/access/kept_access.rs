@@ -42,7 +42,7 @@ impl Token {
 
 /// What a hub does with a token at this moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum TokenStatus {
     /// It gives the file.
     Accepted,
     /// It refuses the file, or denies that the file exists.
@@ -53,7 +53,7 @@ pub enum Standing {
     Undecided,
 }
 
-impl Standing {
+impl TokenStatus {
     /// The meaning of a failed request for a file that exists.
     pub const fn of(failure: &SourceFailure) -> Self {
         match failure {
@@ -88,8 +88,8 @@ impl History {
     }
 
     /// Whether the token gets the file of a pin that keeps access for `time`.
-    pub fn admits(self, time: Duration, standing: Standing) -> bool {
-        matches!(standing, Standing::Accepted | Standing::Down) && self.is_within(time)
+    pub fn admits(self, time: Duration, standing: TokenStatus) -> bool {
+        matches!(standing, TokenStatus::Accepted | TokenStatus::Down) && self.is_within(time)
     }
 }
 
@@ -100,24 +100,29 @@ mod tests {
     #[test]
     fn only_the_last_word_within_the_time_admits() {
         let failed = |status| {
-            Standing::of(&SourceFailure::Busy {
+            TokenStatus::of(&SourceFailure::Busy {
                 status,
                 retry_after_ms: 0,
             })
         };
-        let untrusted = Standing::of(&SourceFailure::Final {
+        let untrusted = TokenStatus::of(&SourceFailure::Final {
             what: String::new(),
         });
         for (accepted, refused, standing, expected) in [
             (Some(9), None, failed(503), true),
-            (Some(3), Some(4), Standing::Down, true),
-            (None, None, Standing::Down, false),
-            (Some(10), None, Standing::Down, false),
-            (Some(3), Some(3), Standing::Down, false),
-            (Some(3), Some(2), Standing::Down, false),
+            (Some(3), Some(4), TokenStatus::Down, true),
+            (None, None, TokenStatus::Down, false),
+            (Some(10), None, TokenStatus::Down, false),
+            (Some(3), Some(3), TokenStatus::Down, false),
+            (Some(3), Some(2), TokenStatus::Down, false),
             (Some(3), None, failed(429), false),
             (Some(3), None, untrusted, false),
-            (Some(3), None, Standing::of(&SourceFailure::NotFound), false),
+            (
+                Some(3),
+                None,
+                TokenStatus::of(&SourceFailure::NotFound),
+                false,
+            ),
         ] {
             let [accepted, refused] = [accepted, refused].map(|it| it.map(Duration::from_secs));
             let history = History { accepted, refused };

@@ -27,7 +27,7 @@ pub struct Attempt<'a> {
 
 /// Who has described a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Witness {
+pub enum DescribedBy {
     /// Its hub, just now.
     Hub,
     /// The notes, because the hub is down.
@@ -52,7 +52,7 @@ pub struct Filters {
 
 /// Why a name does not mean its latest version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Obstacle {
+pub enum FallbackReason {
     /// Its files are unknown.
     Unlisted,
     /// The cluster lacks this many of its wanted files.
@@ -73,7 +73,7 @@ pub struct Meaning {
     /// The latest version, if that is another.
     pub passed_over: Option<String>,
     /// Why that version is passed over.
-    pub obstacle: Obstacle,
+    pub obstacle: FallbackReason,
     /// Whether each file of a folder must be fetched in the version that the listing names.
     pub binds_files: bool,
     /// Whether a caller on any host may have had a later version, whose files must not be overwritten.
@@ -114,23 +114,23 @@ impl fmt::Display for Meaning {
             return Ok(());
         };
         match self.obstacle {
-            Obstacle::Blocked => write!(f, "; the later {later} is blocked"),
-            Obstacle::Unlisted => write!(f, "; the files of the later {later} are unknown"),
-            Obstacle::Lacks(1) => write!(f, "; the later {later} lacks 1 file"),
-            Obstacle::Lacks(count) => write!(f, "; the later {later} lacks {count} files"),
+            FallbackReason::Blocked => write!(f, "; the later {later} is blocked"),
+            FallbackReason::Unlisted => write!(f, "; the files of the later {later} are unknown"),
+            FallbackReason::Lacks(1) => write!(f, "; the later {later} lacks 1 file"),
+            FallbackReason::Lacks(count) => write!(f, "; the later {later} lacks {count} files"),
         }
     }
 }
 
 /// Asks a source once. If that is down, it answers with what the source gave to anybody before.
-pub trait StandIn: Send + Sync {
+pub trait StaleIfError: Send + Sync {
     /// Describes a hub's file.
     fn file<'a>(
         self: Arc<Self>,
         attempt: Attempt<'a>,
         place: &'a Place,
         question: Question,
-    ) -> Answer<'a, (File, Witness)>;
+    ) -> Answer<'a, (File, DescribedBy)>;
 
     /// Lists the first page of a folder.
     fn first_page(self: Arc<Self>, attempt: Attempt<'_>) -> Answer<'_, Page>;

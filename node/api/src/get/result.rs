@@ -33,7 +33,7 @@ impl Outcome {
 
 /// The facts of a download that has ended.
 #[derive(Debug, Clone)]
-pub struct Ending {
+pub struct DownloadResult {
     /// Its last task. `None` if the node refused the request.
     pub task: Option<TaskId>,
     /// When the caller asked.
@@ -52,15 +52,15 @@ pub struct Ending {
     pub outcome: Outcome,
 }
 
-/// Follows the events of a download, and hands its [`Ending`] to a recorder.
-pub(super) struct Tally {
-    ending: Ending,
-    record: Box<dyn FnOnce(Ending) + Send>,
+/// Follows the events of a download, and hands its [`DownloadResult`] to a recorder.
+pub(super) struct ResultCollector {
+    ending: DownloadResult,
+    record: Box<dyn FnOnce(DownloadResult) + Send>,
 }
 
-impl Tally {
-    pub(super) fn new(record: impl FnOnce(Ending) + Send + 'static) -> Self {
-        let ending = Ending {
+impl ResultCollector {
+    pub(super) fn new(record: impl FnOnce(DownloadResult) + Send + 'static) -> Self {
+        let ending = DownloadResult {
             task: None,
             began: Clock::now(),
             duration: Duration::ZERO,
@@ -74,7 +74,7 @@ impl Tally {
         Self { ending, record }
     }
 
-    pub(super) const fn so_far(&self) -> &Ending {
+    pub(super) const fn so_far(&self) -> &DownloadResult {
         &self.ending
     }
 
@@ -122,7 +122,7 @@ impl Tally {
     }
 }
 
-impl fmt::Debug for Tally {
+impl fmt::Debug for ResultCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.ending.fmt(f)
     }
@@ -155,7 +155,8 @@ mod tests {
         }
         failed.0.fail(GetError::NotFound);
         drop((done, failed, left.1, left.0));
-        let facts = |it: Ending| (it.outcome, it.summary.bytes, it.first_byte.map(|it| it.1));
+        let facts =
+            |it: DownloadResult| (it.outcome, it.summary.bytes, it.first_byte.map(|it| it.1));
         let expected = [
             (Outcome::Done, 0, None),
             (Outcome::Failed(GetError::NotFound), 7, Some("peers")),
