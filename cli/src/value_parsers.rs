@@ -9,9 +9,9 @@ use dfnode_content::image::ImageName;
 use dfnode_content::{Selection, Target};
 use dfnode_daemon::settings::{ValueError, wrong};
 use dfnode_node::source::check_scheme;
+use dfnode_source::caller_source::FILE_SCHEME;
+use dfnode_source::caller_source::helper::program_name;
 use dfnode_source::is_web;
-use dfnode_source::supply::FILE_SCHEME;
-use dfnode_source::supply::helper::program_name;
 use url::Url;
 
 /// A header for the source. Its value may be a secret and is shown nowhere.

@@ -13,7 +13,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_base::metrics::{MetricRow, Metrics};
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
-use dfnode_source::hubs::{File, Place, Question};
+use dfnode_source::hubs::{File, HubPath, Question};
 use dfnode_source::is_web;
 use dfnode_source::pack::is_in_store;
 use dfnode_store::notes::{Found, Note, Reach};
@@ -128,7 +128,7 @@ impl Handle {
                 Box::pin(make_if_empty(&self.ops, &store, &request.url)).await;
             }
             let (settings, limit) = (self.ops.settings.borrow().of_sources(), request.timeout);
-            let revision = Place::of(&request.url).and_then(|place| Some(place.ok()?.revision));
+            let revision = HubPath::of(&request.url).and_then(|place| Some(place.ok()?.revision));
             let prepared = self
                 .ops
                 .sources
@@ -234,7 +234,7 @@ impl Handle {
     pub async fn describe(
         &self,
         request: &Fetch,
-        place: &Place,
+        place: &HubPath,
         question: Question,
     ) -> Result<File, SourceFailure> {
         self.ops.sources.describe(request, place, question).await

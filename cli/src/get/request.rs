@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use dfnode_node::get::{Auth, Fetch, GetRequest, SourcePolicy, check_header_count};
 use dfnode_node::traces::TraceParent;
-use dfnode_source::hubs::Place;
+use dfnode_source::caller_source::FILE_SCHEME;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::is_web;
 use dfnode_source::share::Address;
-use dfnode_source::supply::FILE_SCHEME;
 use url::Url;
 
 use self::netrc::Login;
@@ -145,7 +145,7 @@ pub(super) fn revision_warning(store: &StoreArgs, urls: &[Url]) -> Option<&'stat
     let revision = store.revision.as_ref()?;
     for url in urls {
         // A file's name may have an `@` too.
-        if let Some(Ok(place)) = Place::of(url)
+        if let Some(Ok(place)) = HubPath::of(url)
             && url.path().matches('@').count() > place.path.matches('@').count()
             && place.revision != *revision
         {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dfnode_http::Allowlist;
 use dfnode_source::Source;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_tracker::{Extent, SourceFailure, VersionId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -36,7 +36,7 @@ impl Confinement {
             return Ok(());
         };
         let has_digest = request.content.is_some() || request.seen.is_some();
-        if has_digest && Place::of(&request.url).is_some() {
+        if has_digest && HubPath::of(&request.url).is_some() {
             return self.check_hub(source, request, allowlist).await;
         }
         if request.content.is_some() || request.is_for_proxy() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::locality::is_own_address;
-use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::hubs::{Hub, HubPath};
 use parking_lot::Mutex;
 use url::Url;
 
@@ -52,7 +52,7 @@ impl OwnListeners {
 
     /// The same file or folder at the hub behind this node's endpoint, if `url` names that endpoint.
     pub(crate) async fn behind(&self, url: &Url) -> Option<Url> {
-        let mut place = Place::of(url)?.ok()?;
+        let mut place = HubPath::of(url)?.ok()?;
         let named: Url = place.endpoint.parse().ok()?;
         self.at_port_of(&named).first()?;
         let (all, path) = (self.clone(), named.path().to_owned());
@@ -69,16 +69,16 @@ impl OwnListeners {
 
     /// `url` at this node's hub, if it names no endpoint and that hub is not the vendor's.
     pub fn upstream(&self, url: &Url) -> Option<Url> {
-        let usual = Place::of(url)?
+        let usual = HubPath::of(url)?
             .ok()
-            .filter(|_| Place::lacks_endpoint(url))?;
+            .filter(|_| HubPath::lacks_endpoint(url))?;
         let hub = self.hub_at(match usual.hub {
             Hub::HuggingFace => "/hf",
             Hub::ModelScope => "/modelscope",
         })?;
         let mut url = url.clone();
         url.query_pairs_mut().append_pair("endpoint", &hub);
-        (Place::of(&url)?.ok()? != usual).then_some(url)
+        (HubPath::of(&url)?.ok()? != usual).then_some(url)
     }
 
     fn hub_at(&self, own: &str) -> Option<String> {

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 pub use dfnode_credentials::without_key_reason;
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
-use dfnode_source::hubs::{File, Hub, Place, Question};
+use dfnode_source::caller_source::{CallerSource, FILE_SCHEME, Sharing};
+use dfnode_source::hubs::{File, Hub, HubPath, Question};
 use dfnode_source::share::{Target, is_share};
-use dfnode_source::supply::{FILE_SCHEME, Sharing, Supply};
 use dfnode_source::{Auth, Inspection, Page, Source, check_scheme, is_web, normalize};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::sync::Semaphore;
@@ -159,7 +159,7 @@ impl Sources {
     ) -> Result<Fetch, GetError> {
         let waiter = Waiter::Download(sender.wait_reason(), request.url.clone());
         self.direct(settings, uid, &mut request, &waiter).await?;
-        let Some(place) = Place::of(&request.url).transpose().map_err(usage)? else {
+        let Some(place) = HubPath::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
         };
         if request.source == SourcePolicy::Never {
@@ -207,7 +207,7 @@ impl Sources {
     pub async fn describe(
         &self,
         request: &Fetch,
-        place: &Place,
+        place: &HubPath,
         question: Question,
     ) -> Result<File, SourceFailure> {
         let read = request.for_source(Extent::Probe, Vec::new());
@@ -315,7 +315,7 @@ impl Sources {
     /// See [`StaleIfError::renew_access`]. The request has been [directed](Self::directed).
     #[dfnode_base::compiled_once]
     pub async fn renew_access(&self, request: &Fetch) -> bool {
-        let (Some(stand_in), Some(Ok(place))) = (self.stand_in(request), Place::of(&request.url))
+        let (Some(stand_in), Some(Ok(place))) = (self.stand_in(request), HubPath::of(&request.url))
         else {
             return false;
         };
@@ -395,8 +395,8 @@ impl Sources {
     /// the URL, or else the proxy's. With a final slash the name may be an owner's, so no hub is asked.
     #[dfnode_base::compiled_once]
     pub async fn with_owner(&self, settings: SourceSettings, url: &Url) -> Option<Url> {
-        Place::of(url)?.ok().filter(|place| !place.has_owner())?;
-        let mut place = Place::of(&self.name(settings, url).await)?.ok()?;
+        HubPath::of(url)?.ok().filter(|place| !place.has_owner())?;
+        let mut place = HubPath::of(&self.name(settings, url).await)?.ok()?;
         if !url.query_pairs().any(|(name, _)| name == "endpoint") {
             place.endpoint = self.own.hugging_face().unwrap_or(place.endpoint);
         }
@@ -410,7 +410,7 @@ impl Sources {
         }
         let mut full = full?.url().ok()?;
         full.set_query(url.query());
-        if Place::of(&full)?.ok()?.revision != place.revision {
+        if HubPath::of(&full)?.ok()?.revision != place.revision {
             full.query_pairs_mut()
                 .append_pair("revision", &place.revision);
         }
@@ -420,8 +420,8 @@ impl Sources {
     async fn find_owner(
         &self,
         request: &Fetch,
-        place: &Place,
-    ) -> Result<Option<Place>, SourceFailure> {
+        place: &HubPath,
+    ) -> Result<Option<HubPath>, SourceFailure> {
         match self.stand_in(request) {
             Some(stand_in) => stand_in.with_owner(request, place).await,
             None if request.source == SourcePolicy::Never => Ok(None),
@@ -451,7 +451,7 @@ impl Sources {
         if named.is_some() {
             self.log_in(settings, uid, request).await?;
         }
-        if let Some(Ok(place)) = Place::of(&request.url)
+        if let Some(Ok(place)) = HubPath::of(&request.url)
             && !place.has_owner()
             && let Some(full) = waiter.retry(|_| self.find_owner(request, &place)).await?
         {
@@ -491,12 +491,12 @@ impl Sources {
 /// Moves a hub's page to the endpoint that the caller has `named`, because the caller gives its token only to that.
 fn at_endpoint_of(named: Option<&Url>, mut page: Page) -> Result<Page, GetError> {
     if let Some(url) = named
-        && let Some(Ok(named)) = Place::of(url)
+        && let Some(Ok(named)) = HubPath::of(url)
     {
         for entry in &mut page.entries {
-            if let Some(Ok(place)) = Place::of(&entry.url) {
+            if let Some(Ok(place)) = HubPath::of(&entry.url) {
                 let endpoint = named.endpoint.clone();
-                entry.url = Place { endpoint, ..place }.url_like(url).map_err(usage)?;
+                entry.url = HubPath { endpoint, ..place }.url_like(url).map_err(usage)?;
             }
         }
     }
@@ -529,12 +529,12 @@ async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fe
     request.filter.clear();
     let (supply, sharing) = match request.helper().map(PathBuf::from) {
         None if request.url.scheme() == FILE_SCHEME => {
-            Supply::file(descriptor, &request.url, mounts).await?
+            CallerSource::file(descriptor, &request.url, mounts).await?
         }
         Some(program) if check_scheme(&request.url).is_err() => {
             // The caller runs the program, and so could send any bytes. Only the same user's downloads get them.
             request.tag = format!("user-{uid}/{}", request.tag);
-            Supply::helper(descriptor, &request.url, program).await?
+            CallerSource::helper(descriptor, &request.url, program).await?
         }
         // Otherwise a caller could plant bytes under the URL of a server.
         None | Some(_) => {

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use dfnode_source::Page;
-use dfnode_source::hubs::{File, Place, Question, is_hash};
+use dfnode_source::hubs::{File, HubPath, Question, is_hash};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
 
@@ -128,7 +128,7 @@ pub trait StaleIfError: Send + Sync {
     fn file<'a>(
         self: Arc<Self>,
         attempt: Attempt<'a>,
-        place: &'a Place,
+        place: &'a HubPath,
         question: Question,
     ) -> Answer<'a, (File, DescribedBy)>;
 
@@ -144,12 +144,16 @@ pub trait StaleIfError: Send + Sync {
 
     /// Renews a caller's kept access to a hub's file that it has already. Returns whether a pin keeps any access to
     /// that repository.
-    fn renew_access<'a>(self: Arc<Self>, request: &'a Fetch, place: &'a Place) -> Answer<'a, bool>;
+    fn renew_access<'a>(
+        self: Arc<Self>,
+        request: &'a Fetch,
+        place: &'a HubPath,
+    ) -> Answer<'a, bool>;
 
     /// Finds the owner that `place` lacks. If the request forbids the source, only the notes are asked.
     fn with_owner<'a>(
         self: Arc<Self>,
         request: &'a Fetch,
-        place: &'a Place,
-    ) -> Answer<'a, Option<Place>>;
+        place: &'a HubPath,
+    ) -> Answer<'a, Option<HubPath>>;
 }

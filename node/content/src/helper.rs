@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::{env, io};
 
-use dfnode_source::supply::helper::{self as link, MAX_TEXT_BYTES, Question, Reply, TIME_LIMIT};
+use dfnode_source::caller_source::helper as link;
+use dfnode_source::caller_source::helper::{MAX_TEXT_BYTES, Question, Reply, TIME_LIMIT};
 use dfnode_source::{Entry, Page, below, file_names};
 use dfnode_tracker::SourceFailure;
 use tokio::io::{AsyncRead, AsyncReadExt as _};

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
 use dfnode_source::Entry;
-use dfnode_source::hubs::{Place, id_of_pointer, is_hash};
+use dfnode_source::hubs::{HubPath, id_of_pointer, is_hash};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, open, utimensat};
 use serde_json::{Map, Value, json};
 
@@ -37,7 +37,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// The snapshot of `place` in the cache at `root`. `None` if `commit` is none.
-    pub fn new(root: &Path, place: &Place, commit: &str) -> Option<Self> {
+    pub fn new(root: &Path, place: &HubPath, commit: &str) -> Option<Self> {
         let name = format!("{}--{}", place.kind, place.repository.replace('/', "--"));
         is_hash(commit).then(|| Self {
             repository: root.join(name),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::pack::is_in_store;
 use dfnode_source::share::Address;
 use dfnode_source::{Entry, Page, is_web};
@@ -252,7 +252,7 @@ async fn folder<A: Access>(
     let listed = walk.finish();
     pages.leave_out(&listed.loops);
     // A hub's files are named by their digests, and need no versions.
-    let is_exact = Place::of(&base.url).is_none() && listed.found.values().all(names_version);
+    let is_exact = HubPath::of(&base.url).is_none() && listed.found.values().all(names_version);
     let source = Source::Listed(Arc::new(base), Arc::new(is_exact.into()));
     let file = |(path, entry)| File::new(path, entry, source.clone());
     Ok(Contents {

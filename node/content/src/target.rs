@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use dfnode_api::policy::plain;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::share::is_share;
 use dfnode_source::{is_web, normalize};
 use url::{Position, Url};
@@ -33,7 +33,7 @@ impl Target {
         let is_folder = (url.path().is_empty() || url.path().ends_with('/')) && !is_web(url);
         if is_share(url) {
             Self::Share(url.clone())
-        } else if matches!(Place::of(url), Some(Ok(place)) if place.path.is_empty()) {
+        } else if matches!(HubPath::of(url), Some(Ok(place)) if place.path.is_empty()) {
             Self::Model(url.clone())
         } else if is_recursive || is_folder {
             Self::Folder(url.clone())
@@ -60,8 +60,8 @@ impl Target {
     }
 
     /// Its place, if it is at a hub. The path of a folder ends in `/`.
-    pub fn place(&self) -> Option<Place> {
-        let mut place = Place::of(self.url()?)?.ok()?;
+    pub fn place(&self) -> Option<HubPath> {
+        let mut place = HubPath::of(self.url()?)?.ok()?;
         if self.is_folder() && !place.path.is_empty() && !place.path.ends_with('/') {
             place.path.push('/');
         }
@@ -136,13 +136,13 @@ impl Target {
 }
 
 pub(crate) fn key_of_url(url: &Url) -> String {
-    match Place::of(url) {
+    match HubPath::of(url) {
         Some(Ok(place)) => key_of_place(&place),
         Some(Err(_)) | None => plain(normalize(url).as_ref().unwrap_or(url)),
     }
 }
 
-pub(crate) fn key_of_place(place: &Place) -> String {
+pub(crate) fn key_of_place(place: &HubPath) -> String {
     let url = |path| {
         place
             .at(&place.revision, path)

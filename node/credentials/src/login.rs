@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_source::amazon::in_region;
-use dfnode_source::hubs::Place as HubPlace;
+use dfnode_source::hubs::HubPath as HubPlace;
 use dfnode_source::{Auth, normalize};
 use parking_lot::Mutex;
 use reqsign_core::time::Timestamp;

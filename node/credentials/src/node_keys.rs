@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::Routes;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::{Auth, Source, is_web, normalize};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -56,7 +56,7 @@ fn prefix<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Url, D::E
     let is_plain = is_plain && !url.path().contains('*');
     let is_plain = is_plain && !(is_web(&url) && url.authority().contains('*'));
     // A key serves all revisions of a repository.
-    let is_plain = is_plain && !(Place::of(&url).is_some() && url.path().contains('@'));
+    let is_plain = is_plain && !(HubPath::of(&url).is_some() && url.path().contains('@'));
     let what = "`url` must be that of a store, a hub, HDFS or a web server, such as s3://BUCKET/FOLDER, without a pattern or revision";
     Some(url)
         .filter(|url| is_plain && (usual_sources(url.scheme()).is_some() || is_web(url)))
@@ -137,7 +137,7 @@ impl NodeKey {
         let mut own = self.url.clone();
         // Any endpoint will do. At a hub, a single name is that of an owner.
         own.set_query(url.query());
-        if !matches!(Place::of(&own), Some(Ok(place)) if !place.has_owner()) {
+        if !matches!(HubPath::of(&own), Some(Ok(place)) if !place.has_owner()) {
             own = normalize(&own).unwrap_or(own);
         }
         let rest = url.path().strip_prefix(own.path().trim_end_matches('/'));

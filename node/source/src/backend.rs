@@ -3,11 +3,11 @@
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
-use super::failure::SourceFuture;
 use super::listing::Page;
 use super::ranged::Ranged;
-use super::requester::Requester;
 use super::sign::HttpRules;
+use crate::request::requester::Requester;
+use crate::response::failure::SourceFuture;
 
 /// One kind of source.
 pub(crate) trait Backend: HttpRules {

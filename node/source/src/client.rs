@@ -17,12 +17,12 @@ use hyper::{Method, Request, StatusCode, Uri};
 use parking_lot::Mutex;
 use url::Url;
 
-use super::auth::has_user_info;
 use super::config::SourceConfig;
-use super::failure::{final_, transient};
 use super::redact::host_of;
 use super::response::Response;
 use super::sign::Signer;
+use crate::request::auth::has_user_info;
+use crate::response::failure::{final_, transient};
 
 /// Maximum number of cached clients with a caller's roots or allowlist.
 const MAX_CLIENTS: usize = 16;

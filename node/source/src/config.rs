@@ -6,7 +6,7 @@ use dfnode_http::{HttpProxy, Routes};
 use url::Url;
 
 use crate::client::SourceSetupError;
-use crate::timeouts::Patience;
+use crate::request::timeouts::Patience;
 
 /// How sources are read.
 #[derive(Debug, Clone)]

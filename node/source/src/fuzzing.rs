@@ -17,14 +17,14 @@ use url::Url;
 use super::backends::web::folder::Folder;
 use super::backends::web::index_page::IndexPage;
 use super::backends::web::webdav;
-use super::body::{ReadError, Sink, Tail, Window};
 use super::events::SourceEvent;
-use super::failure::of_status;
-use super::head::{ContentRange, read};
 use super::held::{Held, held};
 use super::normalize;
 use super::response::Response;
-use super::timeouts::Patience;
+use crate::request::timeouts::Patience;
+use crate::response::body::{BodyTail, ReadError, Sink, Window};
+use crate::response::failure::of_status;
+use crate::response::head::{ContentRange, read};
 
 /// Upper bound on the retry delay, in milliseconds.
 const MAX_WAIT_MS: u64 = 600_000;
@@ -157,7 +157,7 @@ fn pump(
     window: Window,
     before: Option<&[u8]>,
     keep: usize,
-) -> (Vec<u8>, Result<u64, SourceFailure>, Tail) {
+) -> (Vec<u8>, Result<u64, SourceFailure>, BodyTail) {
     let (events, mut told) = mpsc::channel(chunks.len() + 1);
     let sink = Sink {
         flow: None,
@@ -169,9 +169,9 @@ fn pump(
     };
     let chunks = stream::iter(chunks.into_iter().map(|bytes| Ok(Frame::data(bytes))));
     let answer = Response::new(StreamBody::new(chunks).boxed_unsync());
-    let mut after = Tail::of(keep);
+    let mut after = BodyTail::of(keep);
     let before = before.map(|bytes| {
-        let mut tail = Tail::of(bytes.len());
+        let mut tail = BodyTail::of(bytes.len());
         tail.see(bytes);
         tail
     });
@@ -199,7 +199,7 @@ fn pump(
     (given, ended, after)
 }
 
-impl Tail {
+impl BodyTail {
     fn ends_in(&self, bytes: &[u8]) -> bool {
         self.continues(0, bytes) && !self.continues(0, &[bytes, &[0]].concat())
     }

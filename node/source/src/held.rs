@@ -7,7 +7,7 @@
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-use super::head::{ContentRange, number};
+use crate::response::head::{ContentRange, number};
 
 /// The bytes in a response body, according to its head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Held {
 pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
     let range = one_value(headers, &header::CONTENT_RANGE, ContentRange::parse);
     if status == StatusCode::RANGE_NOT_SATISFIABLE {
-        let is_empty = matches!(range, One::Is(ContentRange { total: Some(0), .. }));
+        let is_empty = matches!(range, SingleValue::Is(ContentRange { total: Some(0), .. }));
         return if is_empty { Held::Empty } else { Held::Nothing };
     }
     if !status.is_success() || status == StatusCode::ACCEPTED {
@@ -84,28 +84,31 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
     }
     // Any transfer coding overrides `Content-Length`.
     let length = if headers.contains_key(header::TRANSFER_ENCODING) {
-        One::Absent
+        SingleValue::Absent
     } else {
         one_value(headers, &header::CONTENT_LENGTH, number)
     };
     match (range, length) {
-        (_, One::Unclear) | (One::Unclear | One::Is(ContentRange { span: None, .. }), _) => {
+        (_, SingleValue::Unclear)
+        | (SingleValue::Unclear | SingleValue::Is(ContentRange { span: None, .. }), _) => {
             Held::Unclear
         }
-        (One::Absent, _) if status == StatusCode::PARTIAL_CONTENT => Held::Unclear,
-        (One::Absent, One::Absent) => Held::Whole { length: None },
-        (One::Absent, One::Is(length)) => Held::Whole {
+        (SingleValue::Absent, _) if status == StatusCode::PARTIAL_CONTENT => Held::Unclear,
+        (SingleValue::Absent, SingleValue::Absent) => Held::Whole { length: None },
+        (SingleValue::Absent, SingleValue::Is(length)) => Held::Whole {
             length: Some(length),
         },
         (
-            One::Is(ContentRange {
+            SingleValue::Is(ContentRange {
                 span: Some((first, last)),
                 total,
             }),
             length,
         ) => match length {
-            One::Is(length) if last - first != length.wrapping_sub(1) => Held::Unclear,
-            One::Is(_) | One::Absent | One::Unclear => Held::Part { first, last, total },
+            SingleValue::Is(length) if last - first != length.wrapping_sub(1) => Held::Unclear,
+            SingleValue::Is(_) | SingleValue::Absent | SingleValue::Unclear => {
+                Held::Part { first, last, total }
+            }
         },
     }
 }
@@ -124,7 +127,7 @@ pub(super) fn is_transfer_coded(headers: &HeaderMap) -> bool {
 }
 
 /// A header that must have one value.
-enum One<T> {
+enum SingleValue<T> {
     Absent,
     Is(T),
     /// The header is invalid or has conflicting values.
@@ -136,16 +139,18 @@ fn one_value<T: PartialEq>(
     headers: &HeaderMap,
     name: &HeaderName,
     parse: impl Fn(&str) -> Option<T>,
-) -> One<T> {
-    let mut found = One::Absent;
+) -> SingleValue<T> {
+    let mut found = SingleValue::Absent;
     let values = headers.get_all(name).into_iter();
     for text in values.flat_map(|value: &HeaderValue| value.to_str().unwrap_or("?").split(',')) {
         let Some(value) = parse(text.trim()) else {
-            return One::Unclear;
+            return SingleValue::Unclear;
         };
         match &found {
-            One::Is(known) if *known != value => return One::Unclear,
-            One::Absent | One::Is(_) | One::Unclear => found = One::Is(value),
+            SingleValue::Is(known) if *known != value => return SingleValue::Unclear,
+            SingleValue::Absent | SingleValue::Is(_) | SingleValue::Unclear => {
+                found = SingleValue::Is(value)
+            }
         }
     }
     found

@@ -11,7 +11,7 @@
 mod first;
 mod location;
 mod part;
-mod reach;
+mod redirect_target;
 mod sending;
 mod substitutes;
 mod through_parent;
@@ -33,29 +33,30 @@ use url::Url;
 
 #[cfg(test)]
 pub(crate) use self::sending::NO_PLACE;
-use super::auth::Auth;
-use super::body::{ReadError, Sink};
 use super::client::{Client, Clients};
 use super::config::SourceConfig;
 use super::control::{Gate, Servers, Urgency};
 use super::events::{HeadAt, Redirects, SourceEvent};
-use super::failure::of_status;
-use super::head::{ContentRange, is_for_one_user, read as read_head, restrict, varies};
-use super::headers::of_caller;
 use super::held::{Held, held};
-use super::hints::{Hints, Key, Strategy};
 use super::hubs::{Expected, Hub};
-use super::open_response::OpenResponse;
 use super::parent::Parents;
-use super::pause::Pause;
-use super::reasons::{Reasons, Recipient};
 use super::request::{ReadRequest, SourceRequest};
 use super::response::{FirstResponse, Response};
-use super::send::{FinalResponse, Target};
 use super::sign::{HttpRules, Signer};
-use super::timeouts::Patience;
-use super::version_match::{Fit, fit};
-use super::{SourceSetupError, is_web, validators};
+use super::{SourceSetupError, is_web};
+use crate::request::auth::Auth;
+use crate::request::headers::of_caller;
+use crate::request::hints::{Hints, Key, Strategy};
+use crate::request::send::{FinalResponse, RequestTarget};
+use crate::request::timeouts::Patience;
+use crate::response::body::{ReadError, Sink};
+use crate::response::failure::of_status;
+use crate::response::head::{ContentRange, is_for_one_user, read as read_head, restrict, varies};
+use crate::response::refusal_reasons::{Recipient, RefusalReasons};
+use crate::response::retry_after::Pause;
+use crate::response::reuse::OpenResponse;
+use crate::response::validators;
+use crate::response::version_match::{VersionMatch, fit};
 
 /// The headers by which an object store shows itself behind a web URL, such as a presigned one.
 const STORE_MARKS: [&str; 3] = [
@@ -75,7 +76,7 @@ pub(crate) struct Endpoint {
 pub(crate) struct HttpReader {
     pub(super) clients: Clients,
     pub(crate) patience: Patience,
-    pub(crate) reasons: Reasons,
+    pub(crate) reasons: RefusalReasons,
     hints: Hints,
     pub(crate) servers: Servers,
 }
@@ -88,7 +89,7 @@ impl HttpReader {
         Ok(Self {
             patience: config.patience,
             clients: Clients::new(config.clone(), Arc::clone(routes))?,
-            reasons: Reasons::default(),
+            reasons: RefusalReasons::default(),
             hints: Hints::default(),
             servers: Servers::default(),
         })
@@ -209,7 +210,7 @@ impl HttpReader {
                 .get(what.cacert.as_deref(), identity, allowlist.as_ref())?,
             key_at_hub: (Hub::of(&what.url) == Some(Hub::HuggingFace))
                 .then(|| Key::at(&url, request)),
-            start: Target {
+            start: RequestTarget {
                 url,
                 headers: of_caller(&what.headers)?,
                 has_left_origin: false,
@@ -229,7 +230,7 @@ pub(super) struct RequestContext<'a> {
     recipient: Recipient<'a>,
     has_secrets: bool,
     client: Client,
-    start: Target,
+    start: RequestTarget,
     key: Key,
     /// The key of a hub's file by its web URL, which is the same before and after its digest is known.
     key_at_hub: Option<Key>,
@@ -249,11 +250,11 @@ pub(super) struct ParsedResponse {
     pub(super) held: Held,
     /// Whether the response varies on the caller's headers.
     varies: bool,
-    redirect: Option<Target>,
+    redirect: Option<RequestTarget>,
 }
 
 impl ParsedResponse {
-    fn fit(&self, meta: &Meta, range: &Range<u64>, is_conditional: bool) -> Fit {
+    fn fit(&self, meta: &Meta, range: &Range<u64>, is_conditional: bool) -> VersionMatch {
         let said = (self.response.status(), self.held, &self.as_sent());
         fit(meta, range, said, is_conditional)
     }
@@ -319,13 +320,13 @@ impl RequestContext<'_> {
     /// Sends one GET to `start`, an earlier redirect target, or else to the request's URL.
     pub(super) async fn get(
         &self,
-        start: Option<&Target>,
+        start: Option<&RequestTarget>,
         extra: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
         self.send(Method::GET, start, extra).await
     }
 
-    fn parse(&self, start: &Target, last: FinalResponse) -> ParsedResponse {
+    fn parse(&self, start: &RequestTarget, last: FinalResponse) -> ParsedResponse {
         let FinalResponse {
             response,
             host,

@@ -13,58 +13,36 @@
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
-mod auth;
 mod backend;
 mod backends;
-mod body;
-mod checksums;
+pub mod caller_source;
 mod client;
 mod config;
-mod content;
+mod content_name;
 mod control;
 mod events;
-mod failure;
 #[doc(hidden)]
 pub mod file_names;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
-mod head;
-mod header_role;
-mod headers;
 mod held;
-mod hints;
 mod http;
 pub mod hubs;
 #[doc(hidden)]
 pub mod image_names;
-mod inspection;
 mod listing;
-mod open_response;
 #[doc(hidden)]
 pub mod pack;
 pub mod parent;
 mod parts;
-mod pause;
 mod ranged;
-mod reasons;
 mod redact;
 mod request;
-mod requester;
 mod response;
-mod resumable;
-mod sample;
-mod send;
 pub mod share;
 mod sign;
-mod spare;
-pub mod supply;
 #[cfg(test)]
 mod tests;
-mod timeouts;
-mod url_parts;
-mod validators;
-mod version_match;
-mod xml;
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -85,42 +63,42 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use url::Url;
 
-pub use self::auth::{Auth, is_credentialed, secrets};
+pub use self::backends::url_parts::{below, decode, is_web};
+pub use self::backends::xml::xml_element;
 pub use self::backends::{
     UnknownScheme, amazon, check_scheme, known_schemes, named_region, normalize, served_at,
 };
-use self::body::{ReadError, Sink, Stalls};
 pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
-pub use self::content::{ContentName, authority};
+pub use self::content_name::{ContentName, authority};
 use self::control::Flow;
 pub use self::control::{ConnectionCaps, Gate, Reply, Responder, Urgency};
 use self::events::Redirects;
 pub use self::events::{Confirmed, HeadAt, SourceEvent};
-pub use self::failure::{PROXY_REFUSAL, of_status};
-pub use self::head::{is_for_one_user, named_version, validated_version, varies};
-pub use self::header_role::HeaderRole;
-pub use self::headers::{check_header_count, is_signed};
 pub use self::held::{Held, held};
 use self::http::{Endpoint, HttpReader};
 use self::hubs::{Grants, Listings, Lookups};
-pub use self::inspection::Inspection;
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
-pub use self::pause::Pause;
 pub use self::ranged::Description;
-use self::reasons::Topic;
-pub use self::reasons::{one_line, reason_of};
 pub use self::redact::Redacted;
+pub use self::request::auth::{Auth, is_credentialed, secrets};
+pub use self::request::header_role::HeaderRole;
+pub use self::request::headers::{check_header_count, is_signed};
+pub use self::request::inspection::Inspection;
+use self::request::requester::Requester;
+pub use self::request::timeouts::Patience;
 pub use self::request::{PROBE_BYTES, ReadRequest, SourceRequest};
-use self::requester::Requester;
+use self::response::body::{ReadError, Sink, StallReporter};
+pub use self::response::failure::{PROXY_REFUSAL, of_status};
+pub use self::response::head::{is_for_one_user, named_version, validated_version, varies};
+use self::response::refusal_reasons::Topic;
+pub use self::response::refusal_reasons::{one_line, reason_of};
+pub use self::response::resumable::{ReadStep, ResumableRead};
+pub use self::response::retry_after::Pause;
+pub use self::response::validators::{is_from_own_url, settles_in};
 pub use self::response::{FirstResponse, RedirectHead};
-pub use self::resumable::{ReadStep, ResumableRead};
 pub use self::sign::RingCrypto;
-pub use self::timeouts::Patience;
-pub use self::url_parts::{below, decode, is_web};
-pub use self::validators::{is_from_own_url, settles_in};
-pub use self::xml::xml_element;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
@@ -170,7 +148,7 @@ impl Source {
         self.spawn(request, None)
     }
 
-    fn spawn(&self, request: ReadRequest, stalls: Option<Stalls>) -> SourceRead {
+    fn spawn(&self, request: ReadRequest, stalls: Option<StallReporter>) -> SourceRead {
         let (sender, events) = mpsc::channel(MAX_WAITING_EVENTS);
         let redirects = Redirects::default();
         let sink = Sink {
@@ -219,7 +197,7 @@ impl Source {
     ) -> Result<Bytes, SourceFailure> {
         let endpoint = endpoint_of(&request.what.url)?;
         let context = self.http.context(endpoint, request)?;
-        sample::run(&context, range).await
+        request::sample::run(&context, range).await
     }
 
     /// Lists one page of the folder at the request's URL, which is [normalized](normalize). `cursor` comes from an

@@ -4,8 +4,8 @@ use dfnode_tracker::{SourceFailure, VersionId};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::failure::final_;
-use super::url_parts::is_web;
+use crate::backends::url_parts::is_web;
+use crate::response::failure::final_;
 
 /// The limit on the memory for its entries. Each has a whole URL, so they may be far longer than the page.
 const MAX_ENTRIES_BYTES: usize = 128 * 1024 * 1024;

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use url::Url;
 
 use crate::ReadRequest;
-use crate::body::{ReadError, Sink};
 use crate::events::{Confirmed, HeadAt, SourceEvent};
 use crate::listing::{Entry, version_of_tag};
+use crate::response::body::{ReadError, Sink};
 
 /// The limit on the length of a packed file. One must fit into a member's reply.
 pub const MAX_FILE_BYTES: u64 = 160 * 1024;
@@ -168,7 +168,7 @@ pub struct Pack {
     /// Its entity tag, which is a hash of its files' tasks, versions and lengths.
     pub tag: String,
     /// The bytes of its reads that the source did not send.
-    pub reused: Reused,
+    pub reused: ReusedBytes,
     /// The bytes that the source has sent so far. A read delivers none before it has all.
     pub gathered: AtomicU64,
     /// Gets its files with the caller's credentials.
@@ -177,7 +177,7 @@ pub struct Pack {
 
 /// Counts the bytes that a pack's reader has found in the cluster.
 #[derive(Debug, Default)]
-pub struct Reused {
+pub struct ReusedBytes {
     /// Those from this host's cache.
     pub from_cache: AtomicU64,
     /// Those from peers.
@@ -186,7 +186,7 @@ pub struct Reused {
 
 /// What a read needs of a pack.
 #[derive(Debug)]
-pub struct Errand {
+pub struct PackRequest {
     /// The bytes. There may be none.
     pub range: Range<u64>,
     /// Whether the source must confirm the files, even if they are public and the cluster has them.
@@ -199,9 +199,9 @@ pub struct Errand {
     pub limits: Vec<Limiter>,
 }
 
-/// The result of an [`Errand`].
+/// The result of an [`PackRequest`].
 #[derive(Debug)]
-pub struct Gathered {
+pub struct PackContent {
     /// The bytes of its range.
     pub bytes: Bytes,
     /// Whether every file is public.
@@ -216,8 +216,8 @@ pub trait PackReader: Send + Sync {
     fn gather<'a>(
         &'a self,
         pack: &'a Pack,
-        errand: Errand,
-    ) -> BoxFuture<'a, Result<Gathered, SourceFailure>>;
+        pack_request: PackRequest,
+    ) -> BoxFuture<'a, Result<PackContent, SourceFailure>>;
 }
 
 impl PartialEq for Pack {
@@ -262,18 +262,18 @@ pub(crate) async fn read(
         Extent::Validate { meta } => (0..0, meta.public),
     };
     let is_validation = matches!(request.extent(), Extent::Validate { .. });
-    let errand = Errand {
+    let pack_request = PackRequest {
         range: range.clone(),
         is_validation,
         is_public,
         is_race: request.is_race,
         limits: request.what.limits.clone(),
     };
-    let Gathered {
+    let PackContent {
         mut bytes,
         is_public,
         freshness,
-    } = pack.reader.gather(pack, errand).await?;
+    } = pack.reader.gather(pack, pack_request).await?;
     let is_chosen = false;
     if is_validation {
         request.report_public(is_public);

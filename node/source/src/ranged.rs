@@ -13,8 +13,8 @@ use bytes::Bytes;
 use dfnode_tracker::VersionId;
 use url::Url;
 
-use super::failure::SourceFuture;
 use super::listing::{Entry, version_of_tag};
+use crate::response::failure::SourceFuture;
 
 /// The usual length of a chunk. Each costs two requests, and is held in memory.
 pub(crate) const MAX_CHUNK_BYTES: u64 = 8 * 1024 * 1024;

@@ -1,5 +1,15 @@
 //! Requests to read from a source.
 
+pub(crate) mod auth;
+pub(crate) mod header_role;
+pub(crate) mod headers;
+pub(crate) mod hints;
+pub(crate) mod inspection;
+pub(crate) mod requester;
+pub(crate) mod sample;
+pub(crate) mod send;
+pub(crate) mod timeouts;
+
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,8 +20,7 @@ use dfnode_http::Allowlist;
 use dfnode_tracker::{Extent, MAX_SMALL_FILE_BYTES, Part, Signature};
 use url::Url;
 
-use super::auth::{Auth, secrets};
-use super::content::ContentName;
+use self::auth::{Auth, secrets};
 use super::control::Urgency;
 use super::hubs::{Expected, Hub};
 use super::pack::Pack;
@@ -20,8 +29,9 @@ use super::parent::protocol::Reason;
 use super::parts::Role;
 use super::redact::Redacted;
 use super::response::FirstResponse;
-use super::supply::Supply;
-use super::url_parts::{has_ticket, is_web};
+use crate::backends::url_parts::{has_ticket, is_web};
+use crate::caller_source::CallerSource;
+use crate::content_name::ContentName;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
 pub const PROBE_BYTES: u64 = 4 * 1024 * 1024;
@@ -61,7 +71,7 @@ pub struct ReadRequest {
     pub(crate) auth: Option<Auth>,
     pub(crate) allowlist: Option<Arc<Allowlist>>,
     pub(crate) first_response: Option<FirstResponse>,
-    pub(crate) supply: Option<Supply>,
+    pub(crate) supply: Option<CallerSource>,
     pub(crate) pack: Option<Arc<Pack>>,
     read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
@@ -161,7 +171,7 @@ impl ReadRequest {
     /// Reads the caller's file or helper instead of a server.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_supply(mut self, supply: Option<Supply>) -> Self {
+    pub fn with_supply(mut self, supply: Option<CallerSource>) -> Self {
         self.supply = supply;
         self
     }

@@ -1,5 +1,17 @@
 //! A source's HTTP response, with a body that is read chunk by chunk.
 
+pub(crate) mod body;
+pub(crate) mod checksums;
+pub(crate) mod failure;
+pub(crate) mod head;
+pub(crate) mod hedge;
+pub(crate) mod refusal_reasons;
+pub(crate) mod resumable;
+pub(crate) mod retry_after;
+pub(crate) mod reuse;
+pub(crate) mod validators;
+pub(crate) mod version_match;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;

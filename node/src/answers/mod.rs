@@ -21,7 +21,7 @@ use dfnode_api::get::Fetch;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_http::{AUTHORIZATION_TTL, Recent};
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::pack::is_in_store;
 use dfnode_source::share::is_share;
 use dfnode_store::{SteadyClock, Store, version_id};
@@ -91,7 +91,7 @@ pub(crate) struct Answers {
 
 /// Whether a request is for a hub's file, a share, or content that is named by its digest.
 pub(crate) fn has_own_rule(request: &Fetch) -> bool {
-    request.content.is_some() || Place::of(&request.url).is_some() || is_share(&request.url)
+    request.content.is_some() || HubPath::of(&request.url).is_some() || is_share(&request.url)
 }
 
 /// The task under which the answers to a request are kept, if they are.

@@ -13,7 +13,7 @@ use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::descriptor::Descriptor;
 use dfnode_base::metrics::Metric;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::share::is_share;
 use dfnode_source::{Redacted, SourceEvent, is_web};
 use dfnode_store::outside::{Refusal, Whole};
@@ -102,7 +102,7 @@ async fn take(
     }
     let file = file?;
     // Preparing a hub's file asks the hub.
-    if !is_draft && expected.is_none() && Place::of(&request.url).is_some() {
+    if !is_draft && expected.is_none() && HubPath::of(&request.url).is_some() {
         return Err(Refusal::NoDigest);
     }
     let uid = uid_of(who);

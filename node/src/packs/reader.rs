@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use dfnode_api::access::task_of;
 use dfnode_api::get::Fetch;
 use dfnode_base::limits::Limiter;
-use dfnode_source::pack::{Errand, Gathered, Pack, PackReader, PackedFile};
+use dfnode_source::pack::{Pack, PackContent, PackReader, PackRequest, PackedFile};
 use dfnode_source::{HeadAt, SourceEvent};
 use dfnode_store::packs::Awaited;
 use dfnode_store::whole_digest::Algorithm;
@@ -81,9 +81,9 @@ impl PackReader for Reader {
     fn gather<'a>(
         &'a self,
         pack: &'a Pack,
-        errand: Errand,
-    ) -> BoxFuture<'a, Result<Gathered, SourceFailure>> {
-        Box::pin(self.run(pack, errand))
+        pack_request: PackRequest,
+    ) -> BoxFuture<'a, Result<PackContent, SourceFailure>> {
+        Box::pin(self.run(pack, pack_request))
     }
 }
 
@@ -122,7 +122,11 @@ pub(super) async fn recheck(
 }
 
 impl Reader {
-    async fn run(&self, pack: &Pack, errand: Errand) -> Result<Gathered, SourceFailure> {
+    async fn run(
+        &self,
+        pack: &Pack,
+        pack_request: PackRequest,
+    ) -> Result<PackContent, SourceFailure> {
         let mut kept = self.kept.lock().await;
         let turn = timeout(TURN_TIMEOUT, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| gives_up("other packs take long"))?;
@@ -138,7 +142,7 @@ impl Reader {
             });
         }
         let files = kept.as_mut().map_or(&mut files, |it| &mut it.files);
-        self.read(&node, pack, errand, files).await
+        self.read(&node, pack, pack_request, files).await
     }
 
     /// Adds to `files` those that the errand needs.
@@ -146,19 +150,23 @@ impl Reader {
         &self,
         node: &Operations,
         pack: &Pack,
-        errand: Errand,
+        pack_request: PackRequest,
         files: &mut [Option<FoundFile>],
-    ) -> Result<Gathered, SourceFailure> {
-        let (mut wanted, mut end, mut start) = (Vec::new(), 0, errand.range.start);
+    ) -> Result<PackContent, SourceFailure> {
+        let (mut wanted, mut end, mut start) = (Vec::new(), 0, pack_request.range.start);
         for (index, file) in pack.files.iter().enumerate() {
-            if errand.range.start < end + file.length && end < errand.range.end {
+            if pack_request.range.start < end + file.length && end < pack_request.range.end {
                 start = start.min(end);
                 wanted.push(index);
             }
             end += file.length;
         }
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
-        let sought = if errand.is_race { &[] } else { &wanted[..] };
+        let sought = if pack_request.is_race {
+            &[]
+        } else {
+            &wanted[..]
+        };
         let reused = reuse::find(node, pack, (&self.tasks, sought), files).await?;
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
@@ -166,7 +174,7 @@ impl Reader {
         let store = Store {
             node,
             request: &self.request,
-            limits: &errand.limits,
+            limits: &pack_request.limits,
             gathered: Some(&pack.gathered),
         };
         let is_anonymous = self.request.headers.is_empty() && !self.request.has_credentials();
@@ -177,20 +185,23 @@ impl Reader {
             let witnessed = store.check_private_file(&pack.files).await?;
             (may_read_all, freshness) = (witnessed.is_some(), witnessed.unwrap_or_default());
         }
-        let asks_for_each = errand.is_validation || self.request.max_age == Some(Duration::ZERO);
-        let was_public =
-            |it: &Option<FoundFile>| it.as_ref().map_or(errand.is_public, |it| it.is_public);
+        let asks_for_each =
+            pack_request.is_validation || self.request.max_age == Some(Duration::ZERO);
+        let was_public = |it: &Option<FoundFile>| {
+            it.as_ref()
+                .map_or(pack_request.is_public, |it| it.is_public)
+        };
         let mut are_public: Vec<_> = files.iter().map(was_public).collect();
         let mut asks = Vec::new();
         for (index, (file, found)) in pack.files.iter().zip(&*files).enumerate() {
-            let is_public = found
-                .as_ref()
-                .map_or(errand.is_public, |it| it.is_public && !it.is_unconfirmed);
+            let is_public = found.as_ref().map_or(pack_request.is_public, |it| {
+                it.is_public && !it.is_unconfirmed
+            });
             let is_open = is_anonymous && is_public && !asks_for_each;
             let wants_bytes = found.is_none() && wanted.binary_search(&index).is_ok();
             let is_recent = |sent: Instant| sent.elapsed() < AUTHORIZATION_LIFETIME;
             let own = found.as_ref().filter(|it| it.sent.is_some_and(is_recent));
-            if let Some(own) = own.filter(|_| !errand.is_validation) {
+            if let Some(own) = own.filter(|_| !pack_request.is_validation) {
                 freshness = sooner(freshness, own.freshness);
             } else if wants_bytes || !(is_open || may_read_all) {
                 asks.push((index, file, wants_bytes));
@@ -238,11 +249,11 @@ impl Reader {
             bytes.extend_from_slice(&found.bytes);
         }
         let within = |at: u64| usize::try_from(at - start).unwrap_or(usize::MAX);
-        let range = within(errand.range.start)..within(errand.range.end);
+        let range = within(pack_request.range.start)..within(pack_request.range.end);
         if range.end > bytes.len() {
             return Err(SourceFailure::Changed);
         }
-        Ok(Gathered {
+        Ok(PackContent {
             bytes: bytes.freeze().slice(range),
             is_public,
             freshness,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, GetError};
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_source::pack::{self, Pack, PackedFile, Reused, WORTH_ONE_IN};
+use dfnode_source::pack::{self, Pack, PackedFile, ReusedBytes, WORTH_ONE_IN};
 use dfnode_store::packs::{Row, Table};
 use tokio::sync::{Mutex, Semaphore};
 use url::Url;
@@ -148,7 +148,7 @@ pub(crate) async fn prepare(
         folder,
         files,
         tag,
-        reused: Reused::default(),
+        reused: ReusedBytes::default(),
         gathered: 0.into(),
         reader: Box::new(reader),
     }))

@@ -2,7 +2,7 @@
 
 use dfnode_content::catalogue::Catalogue;
 use dfnode_node::hooks::Observer as _;
-use dfnode_source::hubs::{Hub, Place, is_hash};
+use dfnode_source::hubs::{Hub, HubPath, is_hash};
 use dfnode_source::{Entry, Page};
 use hyper::Request;
 use percent_encoding::percent_decode_str;
@@ -18,7 +18,7 @@ const MAX_MODELSCOPE_FILES: usize = 3000;
 /// Notes the response to a request about the repository `top`, if it lists all files of a folder or a page of them.
 pub(super) async fn saw_listing(
     shared: &ProxyContext,
-    top: &Place,
+    top: &HubPath,
     asked: &Request<()>,
     json: &str,
     link: Option<&str>,
@@ -51,7 +51,7 @@ pub(super) async fn saw_listing(
 }
 
 /// Only the page from a repository's description names a commit.
-fn read(top: &Place, path: &str, query: &str, json: &Value) -> Option<(Place, Page)> {
+fn read(top: &HubPath, path: &str, query: &str, json: &Value) -> Option<(HubPath, Page)> {
     let is_true = |name| {
         parameter(query, name).is_some_and(|it| it == "1" || it.eq_ignore_ascii_case("true"))
     };
@@ -170,7 +170,7 @@ mod tests {
                 None,
             ),
         ] {
-            let top = Place::top(hub, "https://h", "models", "o", "r").unwrap();
+            let top = HubPath::top(hub, "https://h", "models", "o", "r").unwrap();
             let found = read(&top, &format!("/api/models/o/r{path}"), query, json);
             let found = found
                 .as_ref()

@@ -17,7 +17,7 @@ use dfnode_content::upstream::{body, head, set};
 use dfnode_http::{Body, Wait};
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::hooks::Observer as _;
-use dfnode_source::hubs::{DigestKind, Expected, File, Hub, Mismatch, Place, Question, is_hash};
+use dfnode_source::hubs::{DigestKind, Expected, File, Hub, HubPath, Mismatch, Question, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
     ACCEPT, ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
@@ -46,7 +46,7 @@ const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
 pub(super) async fn serve(
     shared: &Arc<ProxyContext>,
     site: &Site,
-    place: &Place,
+    place: &HubPath,
     request: Request<()>,
     described: &mut Option<Fetch>,
 ) -> Result<Response<Body>, Bypass> {
@@ -144,7 +144,11 @@ pub(super) async fn serve(
 }
 
 /// The node's request with the client's login. It has no `Accept`, which would make another task.
-pub(super) fn fetch_of(shared: &ProxyContext, place: &Place, headers: &HeaderMap) -> Option<Fetch> {
+pub(super) fn fetch_of(
+    shared: &ProxyContext,
+    place: &HubPath,
+    headers: &HeaderMap,
+) -> Option<Fetch> {
     let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(shared.client.allowlist.clone());
     fetch.headers = for_source(headers);
     fetch.headers.retain(|(name, _)| {
@@ -155,7 +159,11 @@ pub(super) fn fetch_of(shared: &ProxyContext, place: &Place, headers: &HeaderMap
 }
 
 /// `place` under the full name of its repository, if it lacks an owner and the hub or the notes know one.
-pub(super) async fn with_owner(shared: &ProxyContext, place: Place, headers: &HeaderMap) -> Place {
+pub(super) async fn with_owner(
+    shared: &ProxyContext,
+    place: HubPath,
+    headers: &HeaderMap,
+) -> HubPath {
     if !place.has_owner()
         && let Some(fetch) = fetch_of(shared, &place, headers)
         && let Ok(Some(full)) = shared.notes.find_owner(&fetch, &place).await
@@ -176,7 +184,7 @@ enum FileMetadata {
 async fn describe(
     shared: &Arc<ProxyContext>,
     site: &Site,
-    place: &Place,
+    place: &HubPath,
     fetch: &Fetch,
 ) -> Result<FileMetadata, Bypass> {
     // A digest must not be older than the listing against which the client checks the file.
@@ -237,7 +245,7 @@ fn headers_of(site: &Site, file: &File, witness: DescribedBy) -> Option<HeaderMa
 struct Ranged<'a> {
     shared: &'a ProxyContext,
     site: &'a Site,
-    place: &'a Place,
+    place: &'a HubPath,
     request: &'a Request<()>,
     fetch: &'a Fetch,
     wanted: RequestedRange,
@@ -290,7 +298,7 @@ impl Ranged<'_> {
 /// A file that the client may read.
 struct Read<'a> {
     site: &'a Site,
-    place: &'a Place,
+    place: &'a HubPath,
     file: File,
     witness: DescribedBy,
     about: HeaderMap,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dfnode_content::catalogue::notes::Notes;
 use dfnode_content::upstream::{body, head, is_unavailable};
 use dfnode_http::Body;
-use dfnode_source::hubs::{Place, is_plain_404};
+use dfnode_source::hubs::{HubPath, is_plain_404};
 use hyper::body::Body as _;
 use hyper::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, Response};
@@ -28,7 +28,7 @@ const MAX_FORM_BYTES: usize = 256 * 1024;
 pub(super) async fn serve(
     shared: &Arc<ProxyContext>,
     site: &Site,
-    top: Option<Place>,
+    top: Option<HubPath>,
     mut request: Request<Body>,
 ) -> Response<Body> {
     let identity = HeaderValue::from_static("identity");
@@ -85,7 +85,7 @@ pub(super) async fn serve(
 }
 
 /// The body of a request that only reads, which is empty for a GET. The request keeps it.
-async fn form_of(top: Option<&Place>, request: &mut Request<Body>) -> Option<Bytes> {
+async fn form_of(top: Option<&HubPath>, request: &mut Request<Body>) -> Option<Bytes> {
     if request.method() == Method::GET {
         return request.body().is_end_stream().then(Bytes::new);
     }

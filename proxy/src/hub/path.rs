@@ -1,6 +1,6 @@
 //! Says what a request to a hub is for.
 
-use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::hubs::{Hub, HubPath};
 use hyper::Uri;
 use percent_encoding::percent_decode_str;
 use url::form_urlencoded;
@@ -10,11 +10,11 @@ use crate::tools::Site;
 /// What a request is for.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum HubRoute {
-    File(Place),
+    File(HubPath),
     /// A file that no URL of the node names.
     OtherFile,
     /// A repository's description or a list of its files, with its top folder if its name is valid.
-    Listing(Option<Place>),
+    Listing(Option<HubPath>),
 }
 
 impl HubRoute {
@@ -23,14 +23,14 @@ impl HubRoute {
         let path = uri.path().strip_prefix(&site.prefix)?.strip_prefix('/')?;
         let segments: Vec<_> = path.split('/').collect();
         let query = uri.query().unwrap_or_default();
-        let top = |kind, owner, name| Place::top(site.hub, &site.endpoint, kind, owner, name);
-        let file = |place: Option<Place>| {
-            let is_file = |place: &Place| !place.path.split('/').any(str::is_empty);
+        let top = |kind, owner, name| HubPath::top(site.hub, &site.endpoint, kind, owner, name);
+        let file = |place: Option<HubPath>| {
+            let is_file = |place: &HubPath| !place.path.split('/').any(str::is_empty);
             let place = place.filter(|place| is_file(place) && place.is_exact());
             Some(place.map_or(Self::OtherFile, Self::File))
         };
-        let short = |kind, name| Place::top_without_owner(&site.endpoint, kind, name);
-        let resolved = |top: Option<Place>, revision, path: &[&str]| {
+        let short = |kind, name| HubPath::top_without_owner(&site.endpoint, kind, name);
+        let resolved = |top: Option<HubPath>, revision, path: &[&str]| {
             let top = top.filter(|_| matches!(query, "" | "download=true"))?;
             Some(top.at(&decode(revision)?, &decode(&path.join("/"))?))
         };
@@ -98,7 +98,7 @@ pub(super) enum Listing {
 
 impl Listing {
     /// Also returns the revision and folder. Returns `None` for a later page.
-    pub(super) fn of(top: &Place, uri: &Uri) -> Option<(Self, Place)> {
+    pub(super) fn of(top: &HubPath, uri: &Uri) -> Option<(Self, HubPath)> {
         let (_, rest) = uri.path().split_once(&format!("/api/{}", top.name()))?;
         let mut query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
         let is_recursive = { query }
@@ -125,7 +125,7 @@ fn decode(text: &str) -> Option<String> {
 }
 
 /// The file that ModelScope's query names.
-fn queried(top: &Place, query: &str) -> Option<Place> {
+fn queried(top: &HubPath, query: &str) -> Option<HubPath> {
     let (mut revision, mut path) = (None, None);
     for (name, value) in form_urlencoded::parse(query.as_bytes()) {
         let repeated = match &*name {

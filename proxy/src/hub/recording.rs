@@ -6,7 +6,7 @@ use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::{head, is_unavailable};
 use dfnode_http::{Body, ResponseClass, classify, copy};
-use dfnode_source::hubs::{Hub, Place, is_hash};
+use dfnode_source::hubs::{Hub, HubPath, is_hash};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};
 use hyper::{Request, Response, StatusCode};
 use serde_json::Value;
@@ -24,7 +24,7 @@ fn target_of(request: &Request<()>) -> &str {
         .map_or("", |target| target.as_str())
 }
 
-fn repository_of(shared: &ProxyContext, place: &Place) -> Option<Repository> {
+fn repository_of(shared: &ProxyContext, place: &HubPath) -> Option<Repository> {
     Some(Repository::of(&shared.notes, place, None)?.within(shared.client.allowlist.clone()))
 }
 
@@ -32,7 +32,7 @@ fn repository_of(shared: &ProxyContext, place: &Place) -> Option<Repository> {
 pub(super) fn saw_page(
     shared: &Arc<ProxyContext>,
     site: &Site,
-    top: &Place,
+    top: &HubPath,
     mut request: Request<()>,
     sent: Instant,
     mut page: HubPage,
@@ -99,7 +99,7 @@ pub(super) fn saw_page(
     }));
 }
 
-fn tree_of(folder: &Place, page: &HubPage) -> Option<Tree> {
+fn tree_of(folder: &HubPath, page: &HubPage) -> Option<Tree> {
     let items: Vec<Value> = serde_json::from_str(&page.json).ok()?;
     let files = items.iter().filter(|item| item["type"] != "directory");
     let files = files.map(|file| {
@@ -151,7 +151,7 @@ impl NegativeResponse {
 pub(super) fn saw_relayed(
     shared: &Arc<ProxyContext>,
     site: &Site,
-    place: &Place,
+    place: &HubPath,
     request: &Request<()>,
     answer: &Response<Body>,
 ) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, WantedFiles};
 use dfnode_http::{Body, Lapse};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::hubs::{HubPath, is_hash};
 use hyper::{Request, Response};
 use serde_json::{Value, json};
 use tracing::warn;
@@ -24,7 +24,7 @@ const POINTER_BYTES: usize = 126;
 /// The hub's own 404 for a file that is noted as absent. Clients take any other for a failure.
 pub(super) async fn absent_file(
     shared: &ProxyContext,
-    place: &Place,
+    place: &HubPath,
     asked: &Request<()>,
 ) -> Option<Response<Body>> {
     let caller = fetch_of(shared, place, asked.headers())?;
@@ -39,14 +39,14 @@ pub(super) async fn absent_file(
 /// The response to a request about the repository of `top`, with this `form` as its body.
 pub(super) async fn listing(
     shared: &ProxyContext,
-    top: &Place,
+    top: &HubPath,
     (asked, form): (&Request<()>, &[u8]),
     lapse: Option<Lapse>,
 ) -> Option<Response<Body>> {
     let uri = asked.uri();
     let (listing, mut place) =
         Listing::of(top, uri).map_or_else(|| (None, top.clone()), |(it, place)| (Some(it), place));
-    let repository = |place: &Place| Repository::of(&shared.notes, place, None);
+    let repository = |place: &HubPath| Repository::of(&shared.notes, place, None);
     if !place.has_owner() {
         place = repository(&place)?
             .recall_owner(Reach::Wide)
@@ -89,7 +89,7 @@ pub(super) async fn listing(
 }
 
 /// The hub's JSON for the `tree` of the folder at `place`, which names a commit. Git has no empty folders.
-fn worded(listing: Listing, place: &Place, tree: &Tree, form: &[u8]) -> Option<String> {
+fn worded(listing: Listing, place: &HubPath, tree: &Tree, form: &[u8]) -> Option<String> {
     tree.below("").next()?;
     let named: BTreeSet<_> = form_urlencoded::parse(form)
         .filter(|it| it.0 == "paths")
@@ -124,7 +124,7 @@ fn worded(listing: Listing, place: &Place, tree: &Tree, form: &[u8]) -> Option<S
     ))
 }
 
-fn file(folder: &Place, item: &Item) -> Value {
+fn file(folder: &HubPath, item: &Item) -> Value {
     let (path, size) = (
         format!("{}{}", folder.path, item.path),
         item.length.unwrap_or_default(),
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn each_request_gets_its_part_of_the_tree() {
-        let top = Place::top(Hub::HuggingFace, "h", "models", "o", "r").unwrap();
+        let top = HubPath::top(Hub::HuggingFace, "h", "models", "o", "r").unwrap();
         let tree = Tree::new(
             ["a", "b/c/d"]
                 .map(|path| Item::new(path.to_owned(), None, None))

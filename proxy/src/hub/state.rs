@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::upstream::credential::Credential;
 use dfnode_http::{AUTHORIZATION_TTL, Recent};
-use dfnode_source::hubs::{File, Place};
+use dfnode_source::hubs::{File, HubPath};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -26,7 +26,7 @@ pub(super) fn key_of(names: &[&str]) -> Key {
     blake3::hash(format!("{names:?}").as_bytes()).into()
 }
 
-pub(super) fn repository_key(place: &Place) -> Key {
+pub(super) fn repository_key(place: &HubPath) -> Key {
     key_of(&[&place.endpoint, &place.name()])
 }
 

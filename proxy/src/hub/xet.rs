@@ -4,7 +4,7 @@ use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::upstream::set;
 use dfnode_http::Body;
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_tracker::Extent;
 use hyper::Response;
 use hyper::header::{HeaderName, LINK};
@@ -41,7 +41,7 @@ pub(super) fn hide(answer: &mut Response<Body>) {
 pub(super) async fn offer(
     shared: &ProxyContext,
     site: &Site,
-    (fetch, place, witness): (&Fetch, &Place, DescribedBy),
+    (fetch, place, witness): (&Fetch, &HubPath, DescribedBy),
     mut answer: Response<Body>,
 ) -> Result<Response<Body>, Bypass> {
     let is_library = fetch

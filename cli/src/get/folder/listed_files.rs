@@ -18,8 +18,8 @@ use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::destination::Destination;
 use dfnode_node::get::{Fetch, GetError, GetSummary};
 use dfnode_node::ops::Meaning;
+use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::is_hash;
-use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Entry, check_scheme};
 
 use super::listing;

@@ -5,8 +5,8 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::{Access, Selection, local};
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_node::ops::{Inspect, Inspection, ListFolder, Meaning, Page, Recall};
-use dfnode_source::hubs::Place;
-use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::caller_source::FILE_SCHEME;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::{Pause, Redacted};
 use tokio::time::sleep;
 use url::Url;
@@ -179,7 +179,7 @@ pub(in crate::get) async fn page_after(
             cursor: cursor.clone(),
         };
         // The node cannot tell the user of a pause, so it leaves a long one to this process.
-        node_request.request.timeout = Place::of(&request.url).map(|_| Pause::SHORT);
+        node_request.request.timeout = HubPath::of(&request.url).map(|_| Pause::SHORT);
         let listed = Box::pin(shared.finder.lock().await.run(&node_request)).await?;
         let failure = match listed? {
             Ok(page) => return Ok(page),

@@ -10,7 +10,7 @@ use dfnode_content::hub_cache::Snapshot;
 use dfnode_content::{Contents, File, PagedListing, Selection, Target, moved, resolve, stamp};
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::{Entry, Meaning};
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::{Redacted, file_names, is_web};
 use dfnode_tracker::{Selector, TaskId};
 use url::Url;
@@ -338,7 +338,7 @@ impl Plan {
         }
         let item = Item {
             base: self.bases.len(),
-            is_pinned: listed > 0 && Place::of(&entry.url).is_some(),
+            is_pinned: listed > 0 && HubPath::of(&entry.url).is_some(),
             entry,
             chosen,
             listed,
@@ -357,7 +357,7 @@ impl Plan {
         selection: &Selection,
     ) -> Result<Snapshot, Failure> {
         let located = shared.preparer.locate(&base.url).await?;
-        let place = Place::of(&located).filter(|_| base.url.scheme() == "hf");
+        let place = HubPath::of(&located).filter(|_| base.url.scheme() == "hf");
         let place = place.ok_or_else(|| Failure::usage("--hub-cache needs an hf:// URL"))?;
         let mut place = place.map_err(Failure::usage)?;
         let mut selection = selection.clone();

@@ -7,7 +7,7 @@ use dfnode_node::ambient::seed;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::Totals;
 use dfnode_node::ops::ReportBatch;
-use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::caller_source::FILE_SCHEME;
 use tokio::time::{sleep, timeout};
 
 use super::plan::{Item, Plan};

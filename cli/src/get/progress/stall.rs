@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_node::get::{Retry, SourceWait, WaitReason, WaitReasonCell};
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use url::Url;
 
 use super::figures::Figures;
@@ -110,7 +110,7 @@ pub(super) fn server_of(url: &Url) -> String {
     let host = |url: &Url| url.host_str().unwrap_or_default().to_owned();
     let kind = match url.scheme() {
         "http" | "https" | "hdfs" | "webhdfs" | "swebhdfs" => return host(url),
-        _ if Place::of(url).is_some() => "the hub",
+        _ if HubPath::of(url).is_some() => "the hub",
         _ => "the store",
     };
     let endpoint = url.query_pairs().find(|(name, _)| name == "endpoint");

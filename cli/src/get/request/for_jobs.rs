@@ -2,7 +2,7 @@
 
 use dfnode_cluster::jobs::TryLogin;
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use url::Url;
 
 use super::preparer::{ReadyRequest, RequestPreparer};
@@ -39,7 +39,7 @@ pub(crate) async fn locate(url: &Url) -> Option<Url> {
 /// Returns `None` if there is nothing to try, or the node is too old.
 pub(crate) async fn try_login(steer: &DaemonClient, name: Option<&str>) -> Option<()> {
     let url: Url = name.unwrap_or("hf://any/model").parse().ok()?;
-    Place::of(&url)?.ok()?;
+    HubPath::of(&url)?.ok()?;
     steer.check_trust().ok()?;
     let opened = RequestPreparer::default()
         .open(Fetch::new(url))

@@ -13,9 +13,9 @@ use dfnode_content::local;
 use dfnode_credentials::{Environment, Login, Options};
 use dfnode_node::get::{Auth, Fetch, GetError, Role, SourcePolicy};
 use dfnode_node::ops::{ShowReason, ShowUpstreamHub};
-use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::caller_source::FILE_SCHEME;
+use dfnode_source::hubs::{HubPath, is_hash};
 use dfnode_source::share::is_share;
-use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{check_scheme, is_web, named_region, normalize};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
@@ -194,7 +194,7 @@ impl ReadyRequest {
     /// The question for the node's upstream hub, if the request is for a hub and names none.
     pub(crate) fn hub_question(&self) -> Option<ShowUpstreamHub> {
         let url = &self.request.url;
-        (Place::of(url).is_some() && Place::lacks_endpoint(url)).then(|| ShowUpstreamHub {
+        (HubPath::of(url).is_some() && HubPath::lacks_endpoint(url)).then(|| ShowUpstreamHub {
             request: Fetch::new(url.clone()),
         })
     }
@@ -264,7 +264,7 @@ impl ReadyRequest {
                 anyhow!("{error:#}{said}{gap}{advice}{upstream}{name}")
             }
             (Some(GetError::SourceFailed { what }), _)
-                if self.auth.is_some() && Place::of(url).is_some() =>
+                if self.auth.is_some() && HubPath::of(url).is_some() =>
             {
                 let what = format!(
                     "{what}{said}; if the model is gated or private, only a pin with --keep-access serves it during an outage, to tokens that the hub has lately accepted{upstream}"
@@ -282,7 +282,7 @@ impl ReadyRequest {
                 "no host gives all of this share: it has ended or was blocked, its hosts are down or cannot send it, or its file was changed; see `dfnode jobs`"
             ),
             (Some(GetError::NoSource), _)
-                if self.request.source != SourcePolicy::Never && Place::of(url).is_some() =>
+                if self.request.source != SourcePolicy::Never && HubPath::of(url).is_some() =>
             {
                 anyhow!("no peer has it, and the hub is down or busy")
             }
@@ -300,7 +300,7 @@ impl ReadyRequest {
 
 /// Whether the content of a hub's `url` may change while it is read. Hugging Face names the commit of a branch.
 pub(in crate::get) fn is_hub_branch(url: &Url) -> bool {
-    let is_branch = matches!(Place::of(url), Some(Ok(place)) if !is_hash(&place.revision));
+    let is_branch = matches!(HubPath::of(url), Some(Ok(place)) if !is_hash(&place.revision));
     is_branch && url.scheme() != "hf"
 }
 
@@ -322,7 +322,7 @@ fn hub_advice(url: &Url, has_token: bool, hub: Option<HubReply>) -> String {
     };
     match hub {
         Some(Some(hub)) => {
-            let vendor = Place::of(url).and_then(Result::ok);
+            let vendor = HubPath::of(url).and_then(Result::ok);
             let vendor = vendor.map(|it| it.endpoint).unwrap_or_default();
             format!(
                 "; a token for this node's upstream hub also needs {variable}={hub}; \
@@ -330,7 +330,7 @@ fn hub_advice(url: &Url, has_token: bool, hub: Option<HubReply>) -> String {
             )
         }
         // Daemons up to 0.4.0 do not answer the question.
-        None if has_token && is_hf && Place::lacks_endpoint(url) => {
+        None if has_token && is_hf && HubPath::lacks_endpoint(url) => {
             "; if your token is for the node's hub-upstream, set HF_ENDPOINT to that hub".to_owned()
         }
         Some(None) | None => String::new(),
@@ -340,7 +340,7 @@ fn hub_advice(url: &Url, has_token: bool, hub: Option<HubReply>) -> String {
 fn not_found_advice(url: &Url) -> String {
     let normal = normalize(url).unwrap_or_else(|_| url.clone());
     let endpoint = normal.query_pairs().find(|(name, _)| name == "endpoint");
-    let endpoint = endpoint.filter(|_| !Place::lacks_endpoint(url));
+    let endpoint = endpoint.filter(|_| !HubPath::lacks_endpoint(url));
     let asked = endpoint.map_or_else(String::new, |(_, it)| {
         format!(" and that {it} is its server")
     });

@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::Selection;
 use dfnode_node::get::{CacheFile, GetSummary, SourcePolicy};
-use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::hubs::{HubPath, is_hash};
 
 use super::{Attempt, Session};
 use crate::checksum::Checksum;
@@ -52,7 +52,7 @@ impl Session<'_> {
         let url = &self.request.url;
         if !summary.is_unconfirmed()
             || url.scheme() != "hf"
-            || matches!(Place::of(url), Some(Ok(it)) if is_hash(&it.revision))
+            || matches!(HubPath::of(url), Some(Ok(it)) if is_hash(&it.revision))
         {
             return Ok(());
         }

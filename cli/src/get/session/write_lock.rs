@@ -9,7 +9,7 @@ use dfnode_content::destination::Destination;
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{GetError, SourcePolicy};
 use dfnode_source::Pause;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use tokio::time::{sleep, timeout};
 
 use super::{GRACE, Session, unwritable};
@@ -94,7 +94,7 @@ impl Session<'_> {
     async fn ask_hub(&mut self, path: &Path) -> Option<ExpectedContent> {
         let url = &self.request.url;
         if self.request.source != SourcePolicy::Auto
-            || Place::of(url).is_none()
+            || HubPath::of(url).is_none()
             || fs::metadata(path).ok()?.len() < WORTH_LISTING_BYTES
         {
             return None;

@@ -11,9 +11,9 @@ use dfnode_base::descriptor::Descriptor;
 use dfnode_base::limits::Limiter;
 use dfnode_credentials::KeyAccess;
 use dfnode_http::Allowlist;
-use dfnode_source::hubs::{Expected, File, Place};
+use dfnode_source::caller_source::CallerSource;
+use dfnode_source::hubs::{Expected, File, HubPath};
 use dfnode_source::pack::{Pack, PackedFile};
-use dfnode_source::supply::Supply;
 use dfnode_source::{Auth, ReadRequest, Redacted, SourceRequest, is_web};
 use dfnode_tracker::{Extent, TaskId, VersionId};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ struct SuppliedSource {
     descriptor: Option<Arc<Descriptor>>,
     /// The descriptor, once the node has checked it.
     #[serde(skip)]
-    supply: Option<Supply>,
+    supply: Option<CallerSource>,
     /// Why its content is not shared.
     #[serde(skip)]
     unshared: Option<String>,
@@ -424,7 +424,7 @@ impl Fetch {
         self.supplied.as_ref()?.helper.as_deref()
     }
 
-    pub(crate) fn with_supply(mut self, supply: Supply, unshared: Option<String>) -> Self {
+    pub(crate) fn with_supply(mut self, supply: CallerSource, unshared: Option<String>) -> Self {
         let supplied = self.supplied.get_or_insert_default();
         (supplied.supply, supplied.unshared) = (Some(supply), unshared);
         self
@@ -515,9 +515,9 @@ impl Fetch {
     /// Makes this the request for `file`, which the hub has just described to this caller.
     ///
     /// # Errors
-    /// As [`Place::url`].
+    /// As [`HubPath::url`].
     #[doc(hidden)]
-    pub fn pinned_to(mut self, place: &Place, file: &File) -> Result<Self, String> {
+    pub fn pinned_to(mut self, place: &HubPath, file: &File) -> Result<Self, String> {
         let pinned = place.pin(file, self.cacert.as_deref())?;
         self.seen = pinned.version.map(|version| (version, Instant::now()));
         (self.request.url, self.request.content) = (pinned.url, pinned.content);

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::is_web;
 use dfnode_source::share::is_share;
 use dfnode_store::{About, TaskSummary};
@@ -126,7 +126,7 @@ impl TaskUrl {
     /// Makes the URL of a hub's file public if its own repository has given the version to some host without a login.
     pub fn note_supplier(&mut self, about: &About, meta: &Meta) {
         let is_open = meta.public && matches!(self.privacy, Privacy::Private(_));
-        let place = self.url.as_ref().filter(|_| is_open).and_then(Place::of);
+        let place = self.url.as_ref().filter(|_| is_open).and_then(HubPath::of);
         let (Some(Ok(place)), Some(digest)) = (place, &about.digest) else {
             return;
         };

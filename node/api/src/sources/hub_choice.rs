@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use dfnode_credentials::User;
 use dfnode_http::{AUTHORIZATION_TTL, Recent, Wait};
-use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_source::{Entry, Page, normalize, secrets};
 use dfnode_tracker::SourceFailure;
 use parking_lot::Mutex;
@@ -63,7 +63,7 @@ impl Sources {
     /// `url` at the hub that takes the vendor's place: the upstream, or else that of the node's key for the name.
     async fn instead_of_vendor(&self, settings: &SourceSettings, url: &Url) -> Option<Url> {
         self.own.upstream(url)?;
-        let (upstream, vendor) = (self.upstream(settings, url), Place::of(url)?.ok()?);
+        let (upstream, vendor) = (self.upstream(settings, url), HubPath::of(url)?.ok()?);
         if upstream.is_some() || settings.is_mirror(vendor.hub) {
             return upstream;
         }
@@ -71,14 +71,14 @@ impl Sources {
         else {
             return self.own.upstream(url);
         };
-        (Place::of(&of_key)?.ok()?.endpoint != vendor.endpoint).then_some(of_key)
+        (HubPath::of(&of_key)?.ok()?.endpoint != vendor.endpoint).then_some(of_key)
     }
 
     /// The hub that a request for `url` reaches without its credentials, if that is not the vendor's.
     #[dfnode_base::compiled_once]
     pub async fn upstream_hub(&self, settings: &SourceSettings, url: &Url) -> Option<String> {
         let url = self.instead_of_vendor(settings, url).await?;
-        Some(Place::of(&url)?.ok()?.endpoint)
+        Some(HubPath::of(&url)?.ok()?.endpoint)
     }
 
     /// The choice that `request` has, if it brings credentials and names no hub.
@@ -87,8 +87,8 @@ impl Sources {
         settings: &SourceSettings,
         request: &Fetch,
     ) -> Option<Box<HubChoice<'_>>> {
-        let upstream = Place::of(&self.upstream(settings, &request.url)?)?.ok()?;
-        let vendor = Place::of(&request.url)?.ok()?;
+        let upstream = HubPath::of(&self.upstream(settings, &request.url)?)?.ok()?;
+        let vendor = HubPath::of(&request.url)?.ok()?;
         if !request.has_credentials() || request.allowlist().is_some() {
             return None;
         }
@@ -143,7 +143,7 @@ impl Sources {
         settings: &SourceSettings,
         request: Fetch,
         ask: impl Fn(Fetch) -> F,
-        doubted: fn(&T) -> Vec<Place>,
+        doubted: fn(&T) -> Vec<HubPath>,
     ) -> Result<T, GetError>
     where
         F: Future<Output = Result<T, GetError>>,
@@ -167,7 +167,7 @@ impl Sources {
 }
 
 /// A file whose digest `page` hides. The caller needs the digests, and the vendor shows them to its token.
-pub(super) fn hidden_file(page: &Page) -> Vec<Place> {
+pub(super) fn hidden_file(page: &Page) -> Vec<HubPath> {
     let is_hidden = |it: &&Entry| it.tag.is_none() && !it.path.ends_with('/');
     files_of(
         page.entries
@@ -182,8 +182,8 @@ pub(super) fn hidden_file(page: &Page) -> Vec<Place> {
 pub struct HubChoice<'a> {
     sources: &'a Sources,
     request: Fetch,
-    upstream: Place,
-    vendor: Place,
+    upstream: HubPath,
+    vendor: HubPath,
     is_mirror: bool,
     /// Whether a pin has this name from the vendor.
     is_pinned: bool,
@@ -191,14 +191,14 @@ pub struct HubChoice<'a> {
 
 impl HubChoice<'_> {
     /// What the request names at the upstream.
-    pub const fn upstream(&self) -> &Place {
+    pub const fn upstream(&self) -> &HubPath {
         &self.upstream
     }
 
     /// The request with its credentials, for the vendor's hub.
     pub fn at_vendor(&self) -> Fetch {
         let mut request = self.request.clone();
-        Place::name_endpoint(&mut request.url);
+        HubPath::name_endpoint(&mut request.url);
         request
     }
 
@@ -215,7 +215,7 @@ impl HubChoice<'_> {
 
     /// Asks the upstream for `files` until it withholds one.
     #[dfnode_base::compiled_once]
-    pub async fn find_withheld(&self, mut files: Vec<Place>) -> Option<WithheldFile> {
+    pub async fn find_withheld(&self, mut files: Vec<HubPath>) -> Option<WithheldFile> {
         for file in &mut files {
             file.endpoint.clone_from(&self.upstream.endpoint);
         }
@@ -356,6 +356,6 @@ impl HubChoice<'_> {
     }
 }
 
-fn top_of(place: &Place) -> Place {
+fn top_of(place: &HubPath) -> HubPath {
     place.at(&place.revision, "")
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::hubs::{Hub, HubPath};
 use serde::{Deserialize, Serialize};
 
 /// A short hash of a repository at one server. Pins have it in the cluster's record.
@@ -11,7 +11,7 @@ pub struct RepositoryId(String);
 
 impl RepositoryId {
     /// The id of the repository of `place`.
-    pub fn of(place: &Place) -> Self {
+    pub fn of(place: &HubPath) -> Self {
         let scheme = match place.hub {
             Hub::HuggingFace => "hf",
             Hub::ModelScope => "modelscope",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dfnode_http::{AUTHORIZATION_TTL, Wait};
-use dfnode_source::hubs::{Place, Question};
+use dfnode_source::hubs::{HubPath, Question};
 use dfnode_source::{Entry, Page, ReadRequest, Source};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::join_all;
@@ -32,7 +32,7 @@ pub(super) enum Listing {
 #[derive(Debug)]
 pub struct WithheldFile {
     /// The file.
-    pub place: Place,
+    pub place: HubPath,
     /// The hub's answer.
     pub failure: SourceFailure,
 }
@@ -46,7 +46,7 @@ pub(super) struct Probe<'a> {
 
 impl Probe<'_> {
     /// Lists the first page of `top`.
-    pub(super) async fn list(&self, top: &Place) -> Result<Listing, HubDown> {
+    pub(super) async fn list(&self, top: &HubPath) -> Result<Listing, HubDown> {
         let read = self.read(top)?;
         match self.in_time(&read, self.source.list(&read, None)).await? {
             Ok(page) => Ok(Listing::Shown(page)),
@@ -61,7 +61,7 @@ impl Probe<'_> {
     /// Asks for `files` until the hub withholds one.
     pub(super) async fn find_withheld(
         &self,
-        files: &[Place],
+        files: &[HubPath],
     ) -> Result<Option<WithheldFile>, HubDown> {
         let (first, rest) = files.split_at(files.len().min(1));
         for batch in [first].into_iter().chain(rest.chunks(PARALLEL_QUESTIONS)) {
@@ -75,7 +75,7 @@ impl Probe<'_> {
         Ok(None)
     }
 
-    async fn ask(&self, file: &Place) -> Result<Option<WithheldFile>, HubDown> {
+    async fn ask(&self, file: &HubPath) -> Result<Option<WithheldFile>, HubDown> {
         let read = self.read(file)?;
         let asking = self.source.describe(&read, file, QUESTION);
         match self.in_time(&read, asking).await? {
@@ -88,7 +88,7 @@ impl Probe<'_> {
         }
     }
 
-    fn read(&self, place: &Place) -> Result<ReadRequest, HubDown> {
+    fn read(&self, place: &HubPath) -> Result<ReadRequest, HubDown> {
         let mut request = self.caller.clone();
         request.drop_credentials();
         request.url = place.url().map_err(|_| HubDown)?;
@@ -109,13 +109,13 @@ impl Probe<'_> {
 }
 
 /// The files among `entries`. Those without a digest come first, because a hub hides the digests of what it refuses.
-pub fn files_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<Place> {
+pub fn files_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Vec<HubPath> {
     let mut files = Vec::from_iter(entries);
     files.retain(|it| !it.path.ends_with('/'));
     files.sort_by_key(|it| it.tag.is_some());
     files
         .iter()
-        .filter_map(|it| Place::of(&it.url)?.ok())
+        .filter_map(|it| HubPath::of(&it.url)?.ok())
         .collect()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_source::Pause;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_tracker::SourceFailure;
 use dfnode_tracker::source_retries::MAX_FAILURES;
 use tokio::time::{Instant, sleep};
@@ -106,7 +106,7 @@ pub(super) async fn ask_or_recall<'a, T>(
         Ok(answer) => return Ok((answer, None)),
         Err(failure) => failure,
     };
-    match Pause::of(&failure).filter(|_| Place::of(&request.url).is_some()) {
+    match Pause::of(&failure).filter(|_| HubPath::of(&request.url).is_some()) {
         Some(pause) => Ok((ask(attempt(true)).await?, Some(pause))),
         None => Err(failure),
     }

@@ -12,7 +12,7 @@ use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskView};
 use dfnode_node::hooks::{IfFull, UnpackError};
 use dfnode_node::ops::{OpError, Principal, Removed};
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::share::{self, is_share};
 use dfnode_tracker::TaskId;
 use url::Url;
@@ -259,7 +259,7 @@ pub(crate) fn name_of(target: &Target) -> String {
 
 /// The target's place, if the target spells out the default branch. The target's key omits that branch, and so would
 /// mean all revisions.
-fn default_branch(target: &Target) -> Option<Place> {
+fn default_branch(target: &Target) -> Option<HubPath> {
     let (url, place) = (target.url()?, target.place()?);
     let is_typed = url.query_pairs().any(|(name, _)| name == "revision")
         || url.as_str().contains(&format!("{}@", place.repository));

@@ -14,9 +14,9 @@ use dfnode_http::origin::Origin;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::ops::{ListFolder, OpError, Principal, Recall};
+use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::Hub;
 use dfnode_source::share::{Address, Target as ShareTarget};
-use dfnode_source::supply::FILE_SCHEME;
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
 use url::Url;
 

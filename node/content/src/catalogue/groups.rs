@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_node::store::Store;
-use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::hubs::{HubPath, is_hash};
 use dfnode_tracker::TaskId;
 
 use super::entry::{Entry, EntryKind, Item, Provenance, below};
@@ -237,7 +237,7 @@ impl Catalogue {
     }
 
     /// The paths of the files of a commit that callers have asked for.
-    pub(super) async fn asked_files(&self, top: Place) -> BTreeSet<String> {
+    pub(super) async fn asked_files(&self, top: HubPath) -> BTreeSet<String> {
         self.with_disk(move |shelf, _| {
             let mut keys = BTreeSet::new();
             for entry in shelf.named(&key_of_place(&top)) {

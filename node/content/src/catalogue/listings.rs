@@ -6,7 +6,7 @@ use dfnode_api::access::task_of;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
 use dfnode_node::hooks::Observer;
-use dfnode_source::hubs::{self, Place};
+use dfnode_source::hubs::{self, HubPath};
 use dfnode_source::{Entry as Listed, Page, is_web, normalize, served_at};
 use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
@@ -31,7 +31,7 @@ impl Observer for Catalogue {
 
     fn pinned(&self, user: Option<u32>, revision: String, mut request: Fetch) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Some(place) = Place::of_pinned(&request.url) else {
+            let Some(place) = HubPath::of_pinned(&request.url) else {
                 return;
             };
             let top = key_of_place(&place.at(&place.revision, ""));
@@ -107,7 +107,7 @@ impl Catalogue {
         let place = asked.as_ref().map(|it| {
             let mut place = it.at(page.commit.as_ref().unwrap_or(&it.revision), &it.path);
             // The files of a model that was named without its owner have the full name.
-            if let Some(Ok(file)) = page.entries.first().and_then(|it| Place::of(&it.url)) {
+            if let Some(Ok(file)) = page.entries.first().and_then(|it| HubPath::of(&it.url)) {
                 place.repository = file.repository;
             }
             place
@@ -158,7 +158,7 @@ impl Catalogue {
 /// Notes that `branch` stood for the revision of `place`.
 pub(super) fn put_branch(
     shelf: &EntryStore,
-    place: &Place,
+    place: &HubPath,
     branch: &str,
     witness: &Provenance,
     unix_ms: u64,
@@ -176,7 +176,7 @@ pub(super) fn put_branch(
     shelf.put(&Head::new(name, form, witness), &[], false, unix_ms)
 }
 
-fn item_of(folder: &str, request: &Fetch, hub: Option<&Place>, listed: &Listed) -> Item {
+fn item_of(folder: &str, request: &Fetch, hub: Option<&HubPath>, listed: &Listed) -> Item {
     let (mut key, request) = if let Some(hub) = hub {
         let place = hub.at(&hub.revision, &format!("{}{}", hub.path, listed.path));
         let file = hubs::File::new(&hub.revision, listed.tag.as_deref(), listed.length);

@@ -6,14 +6,14 @@ use hyper::http::request::Parts;
 use url::Url;
 
 use super::object::Object;
-use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_};
+use crate::backends::url_parts::with_query;
+use crate::backends::xml::{self, Fields};
 use crate::listing::{Page, bounded};
-use crate::requester::Requester;
+use crate::request::auth::Auth;
+use crate::request::requester::Requester;
+use crate::response::failure::{SourceFuture, final_};
 use crate::sign::{self, HttpRules, Signer};
-use crate::url_parts::with_query;
-use crate::xml::{self, Fields};
 
 /// The version of the API. Without one, entity tags lack their quotes. Later ones encode some listed names.
 const API_VERSION: &str = "2020-10-02";

@@ -8,11 +8,11 @@ use url::Url;
 
 use super::object::Object;
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_};
+use crate::backends::url_parts::with_query;
 use crate::listing::{Page, bounded};
-use crate::requester::Requester;
+use crate::request::requester::Requester;
+use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;
-use crate::url_parts::with_query;
 
 pub(super) struct Gcs;
 

@@ -10,12 +10,12 @@ use serde::Deserialize;
 use url::Url;
 
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_};
+use crate::backends::url_parts::{self, Parts, below, encode_path, with_query};
 use crate::listing::{Entry, Page, bounded};
 use crate::ranged::{Description, Ranged};
-use crate::requester::Requester;
+use crate::request::requester::Requester;
+use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;
-use crate::url_parts::{self, Parts, below, encode_path, with_query};
 
 /// A scheme: `swebhdfs` is for https, and the others are for http.
 pub(super) struct Hdfs(pub(super) &'static str);

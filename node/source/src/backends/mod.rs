@@ -9,7 +9,9 @@ mod hdfs;
 mod object;
 mod s3;
 mod s3_relayed;
+pub(crate) mod url_parts;
 pub(crate) mod web;
+pub(crate) mod xml;
 
 use dfnode_tracker::SourceFailure;
 use url::Url;
@@ -17,10 +19,10 @@ use url::Url;
 pub use self::amazon::named_region;
 use self::s3::{Dialect, S3};
 use super::backend::Backend;
-use super::failure::final_;
 use super::hubs::Hub;
 use super::share;
-use super::supply::FILE_SCHEME;
+use crate::caller_source::FILE_SCHEME;
+use crate::response::failure::final_;
 
 const BACKENDS: &[&dyn Backend] = &[
     &web::Web("http"),

@@ -4,9 +4,9 @@ use dfnode_tracker::SourceFailure;
 use url::Url;
 
 use super::amazon::is_region;
-use crate::failure::final_;
+use crate::backends::url_parts::{self, Parts, encode_path, with_query};
 use crate::listing::Entry;
-use crate::url_parts::{self, Parts, encode_path, with_query};
+use crate::response::failure::final_;
 
 /// An object, or with a key that is empty or ends in `/` a folder.
 #[derive(Debug, Clone)]

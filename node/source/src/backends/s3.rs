@@ -8,16 +8,16 @@ use url::{Host, Url};
 
 use super::amazon::{self, DEFAULT_REGION, REGION_ADVICE, is_region};
 use super::object::Object;
-use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_, transient};
-use crate::head::text;
+use crate::backends::url_parts::{decode, with_query};
+use crate::backends::xml::{self, Fields};
 use crate::listing::{Page, bounded};
-use crate::requester::Requester;
+use crate::request::auth::Auth;
+use crate::request::requester::Requester;
 use crate::response::Response;
+use crate::response::failure::{SourceFuture, final_, transient};
+use crate::response::head::text;
 use crate::sign::{self, HttpRules, Key, Signer};
-use crate::url_parts::{decode, with_query};
-use crate::xml::{self, Fields};
 
 /// Precedes a cursor of the first version of the listing.
 const MARKER: &str = "marker:";

@@ -3,9 +3,9 @@
 use url::Url;
 
 use super::object::Object;
+use crate::backends::url_parts::decode;
+use crate::backends::xml::{self, Fields};
 use crate::listing::{Page, bounded};
-use crate::url_parts::decode;
-use crate::xml::{self, Fields};
 
 impl Page {
     /// The page of `folder` in a response of S3, with the cursor as a client would send it. Returns `None` if the

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::pause::Pause;
+use crate::response::retry_after::Pause;
 
 /// The limit on the callers with a limit. The one that was refused longest ago makes room.
 const MAX_CALLERS: usize = 64;
@@ -60,7 +60,7 @@ pub enum Urgency {
 
 /// Who asks.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Applicant {
+pub(super) struct PendingRequest {
     /// A hash of the credential.
     pub(super) caller: u64,
     /// The operator's limit, which counts the requests that have the same.
@@ -70,7 +70,7 @@ pub(super) struct Applicant {
     pub(super) was_refused: bool,
 }
 
-impl Applicant {
+impl PendingRequest {
     /// The part of its cap that it may fill. Content leaves a place to questions, which cannot wait for a download.
     fn usable_cap(self) -> usize {
         match self.urgency {
@@ -84,7 +84,7 @@ impl Applicant {
 /// An open request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Slot {
-    applicant: Applicant,
+    applicant: PendingRequest,
     admitted: Instant,
     /// The open requests when it was admitted, with itself.
     level: usize,
@@ -113,20 +113,20 @@ pub(super) enum Refusal {
 
 /// The responses with content from one kind of [`Responder`].
 #[derive(Debug, Default)]
-struct Served {
+struct ServedCounts {
     open: usize,
     last_end: Option<Instant>,
 }
 
 /// The refusals of one request.
 #[derive(Debug, Default)]
-pub(super) struct Strikes {
+pub(super) struct RefusalCount {
     at_limit: u32,
     at_quota: u32,
     last: Option<Instant>,
 }
 
-impl Strikes {
+impl RefusalCount {
     pub(super) const fn has_any(&self) -> bool {
         self.last.is_some()
     }
@@ -173,7 +173,7 @@ impl Probes {
 }
 
 impl Limit {
-    fn next_probe(&self, applicant: Applicant) -> Instant {
+    fn next_probe(&self, applicant: PendingRequest) -> Instant {
         let probes = self.probes[usize::from(applicant.was_refused)];
         probes.last + probes.interval
     }
@@ -189,7 +189,7 @@ impl Limit {
 
 struct Waiter<T> {
     id: u64,
-    applicant: Applicant,
+    applicant: PendingRequest,
     waker: T,
 }
 
@@ -200,7 +200,7 @@ pub(super) struct Admission<T> {
     optional: usize,
     /// Those with a cap, by that.
     capped: BTreeMap<usize, usize>,
-    served: [Served; 2],
+    served: [ServedCounts; 2],
     limits: BTreeMap<u64, Limit>,
     queue: VecDeque<Waiter<T>>,
     next_id: u64,
@@ -247,7 +247,11 @@ impl<T> Admission<T> {
     }
 
     /// How many requests may be open if one of them is optional, and how many more such fit now.
-    pub(super) fn optional_places(&self, now: Instant, applicant: Applicant) -> (usize, usize) {
+    pub(super) fn optional_places(
+        &self,
+        now: Instant,
+        applicant: PendingRequest,
+    ) -> (usize, usize) {
         let limit = self.limit(now, applicant.caller);
         let width = limit.map_or(usize::MAX, |it| it.optional_width(now));
         let free = width.saturating_sub(self.open + 1);
@@ -257,12 +261,12 @@ impl<T> Admission<T> {
         (allowed, free.min(self.free_of_cap(applicant)))
     }
 
-    fn free_of_cap(&self, applicant: Applicant) -> usize {
+    fn free_of_cap(&self, applicant: PendingRequest) -> usize {
         let open = self.capped.get(&applicant.cap).copied().unwrap_or(0);
         applicant.usable_cap().saturating_sub(open)
     }
 
-    pub(super) fn fits(&self, now: Instant, applicant: Applicant) -> bool {
+    pub(super) fn fits(&self, now: Instant, applicant: PendingRequest) -> bool {
         let fits_limit = |it: &Limit| {
             now >= it.paused_until && (self.open < it.width || now >= it.next_probe(applicant))
         };
@@ -276,7 +280,7 @@ impl<T> Admission<T> {
             }
     }
 
-    fn admit(&mut self, now: Instant, applicant: Applicant) -> Slot {
+    fn admit(&mut self, now: Instant, applicant: PendingRequest) -> Slot {
         self.limits
             .retain(|_, it| now - it.refused < LIMIT_LIFETIME);
         self.open += 1;
@@ -306,13 +310,13 @@ impl<T> Admission<T> {
     }
 
     /// Admits a request if it need not wait. Call [`poll`](Self::poll) first, so that it overtakes nobody.
-    pub(super) fn try_admit(&mut self, now: Instant, applicant: Applicant) -> Option<Slot> {
+    pub(super) fn try_admit(&mut self, now: Instant, applicant: PendingRequest) -> Option<Slot> {
         self.fits(now, applicant)
             .then(|| self.admit(now, applicant))
     }
 
     /// Queues a request. Returns the id with which it can [leave](Self::cancel).
-    pub(super) fn enqueue(&mut self, applicant: Applicant, waker: T) -> u64 {
+    pub(super) fn enqueue(&mut self, applicant: PendingRequest, waker: T) -> u64 {
         self.next_id += 1;
         let waiter = Waiter {
             id: self.next_id,
@@ -346,7 +350,7 @@ impl<T> Admission<T> {
     }
 
     /// When time alone may let a request go on.
-    pub(super) fn poll_timeout(&self, now: Instant, applicant: Applicant) -> Option<Instant> {
+    pub(super) fn poll_timeout(&self, now: Instant, applicant: PendingRequest) -> Option<Instant> {
         let limit = self.limit(now, applicant.caller)?;
         let times = [limit.paused_until, limit.next_probe(applicant)];
         times.into_iter().find(|at| now < *at)
@@ -438,11 +442,11 @@ impl<T> Admission<T> {
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
-        (slot, strikes): (&Slot, &mut Strikes),
+        (slot, strikes): (&Slot, &mut RefusalCount),
         refusal: Refusal,
         heard: Option<Instant>,
     ) -> Verdict {
-        let Applicant {
+        let PendingRequest {
             caller, urgency, ..
         } = slot.applicant;
         let (responder, named) = match refusal {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::admission::{Admission, Applicant, Refusal, Slot, Strikes, Verdict};
+use super::admission::{Admission, PendingRequest, Refusal, RefusalCount, Slot, Verdict};
 use super::levels::Width;
 use super::rates::{MAX_READS_ON_TRIAL, Rates};
 
@@ -83,7 +83,7 @@ impl<T> Controller<T> {
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
-        (slot, strikes): (&Slot, &mut Strikes),
+        (slot, strikes): (&Slot, &mut RefusalCount),
         refusal: Refusal,
     ) -> Verdict {
         let before = self.last_refusal.replace(now);
@@ -98,7 +98,7 @@ impl<T> Controller<T> {
     pub(super) fn width(
         &self,
         now: Instant,
-        applicant: Applicant,
+        applicant: PendingRequest,
         open: usize,
         connections: usize,
     ) -> Width {

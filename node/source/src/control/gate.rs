@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;
 
 use super::Server;
-use super::admission::{Applicant, Refusal, Responder, Slot, Strikes, Urgency, Verdict};
-use crate::failure::named_pause;
+use super::admission::{PendingRequest, Refusal, RefusalCount, Responder, Slot, Urgency, Verdict};
 use crate::held::{Held, held};
+use crate::response::failure::named_pause;
 
 /// A body up to this length comes with its head, so its request is over for the server.
 const MAX_INSTANT_BYTES: u64 = 16 * 1024;
@@ -47,7 +47,7 @@ pub enum Reply<'a> {
 /// The requests of one gate share a place while any of their bodies is open, so none waits for another.
 pub struct Gate {
     pub(super) server: Arc<Server>,
-    pub(super) applicant: Applicant,
+    pub(super) applicant: PendingRequest,
     /// The download that its requests belong to, or zeros.
     pub(crate) download: [u8; 32],
     place: Mutex<Weak<Permit>>,
@@ -126,7 +126,7 @@ impl Gate {
         hasher.finalize_xof().fill(&mut caller);
         Self {
             server,
-            applicant: Applicant {
+            applicant: PendingRequest {
                 caller: u64::from_le_bytes(caller),
                 cap,
                 urgency,
@@ -205,7 +205,7 @@ impl Gate {
 
     /// Waits for a place, for a request that `began` then. Returns `None` if an optional one finds none.
     async fn enter(&self, began: Instant, was_refused: bool) -> Option<Permit> {
-        let mut applicant = Applicant {
+        let mut applicant = PendingRequest {
             was_refused,
             ..self.applicant
         };
@@ -221,7 +221,7 @@ impl Gate {
         self.enter_as(applicant).await
     }
 
-    async fn enter_as(&self, applicant: Applicant) -> Option<Permit> {
+    async fn enter_as(&self, applicant: PendingRequest) -> Option<Permit> {
         let server = &self.server;
         server.dispatch();
         let (_queued, turn) = {
@@ -271,7 +271,7 @@ impl Gate {
         serves_others: impl Fn() -> C,
     ) -> Option<T> {
         let mut singled_out = 0;
-        let (began, mut strikes) = (Instant::now(), Strikes::default());
+        let (began, mut strikes) = (Instant::now(), RefusalCount::default());
         loop {
             let shared = self.place.lock().upgrade();
             let is_nested = shared.is_some();
@@ -345,11 +345,11 @@ impl Gate {
             response.extensions_mut().insert(Weak::clone(&place));
             *self.place.lock() = place;
             let (body, permit) = (std::mem::take(response.body_mut()), Some(permit));
-            *response.body_mut() = Admitted { body, permit }.boxed_unsync();
+            *response.body_mut() = AdmittedBody { body, permit }.boxed_unsync();
         }
     }
 
-    fn judge(&self, permit: &Permit, strikes: &mut Strikes, refusal: Refusal) -> Verdict {
+    fn judge(&self, permit: &Permit, strikes: &mut RefusalCount, refusal: Refusal) -> Verdict {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let was_limited = controller.admission.has_limits(now);
         let verdict = controller.on_refused(now, (&permit.slot.lock(), strikes), refusal);
@@ -374,12 +374,12 @@ pub(crate) fn is_refusal(status: StatusCode) -> bool {
 }
 
 /// A body that keeps its request's place until it ends.
-struct Admitted {
+struct AdmittedBody {
     body: Body,
     permit: Option<Arc<Permit>>,
 }
 
-impl hyper::body::Body for Admitted {
+impl hyper::body::Body for AdmittedBody {
     type Data = Bytes;
     type Error = BodyError;
 

@@ -147,7 +147,7 @@ impl Level {
 pub(super) struct Levels([Level; LEVELS]);
 
 /// What the levels say. The rates are in bytes per second.
-pub(super) struct Finding {
+pub(super) struct LevelVerdict {
     pub(super) width: Width,
     /// The rate of one response among the fewest.
     pub(super) single_rate: u64,
@@ -172,7 +172,7 @@ impl Levels {
     }
 
     /// Returns `None` until a level counts.
-    pub(super) fn finding(&self, now: Instant) -> Option<Finding> {
+    pub(super) fn finding(&self, now: Instant) -> Option<LevelVerdict> {
         let mut levels = self.0.iter();
         let fewest = levels.by_ref().map(Level::best).find(|it| it.counts())?;
         let known = levels
@@ -203,7 +203,7 @@ impl Levels {
             (true, false) => Width::Growing(times(GROWTH)),
             (true, true) => Width::Settled(times(HEADROOM)),
         };
-        Some(Finding {
+        Some(LevelVerdict {
             width,
             single_rate: fewest.rate_of_each(),
             best_rate: best.rate() as u64,

@@ -34,8 +34,8 @@ use self::gate::Permit;
 pub(crate) use self::gate::is_refusal;
 pub use self::gate::{Gate, Reply};
 pub(crate) use self::levels::Width;
-use self::share::Memory;
-pub(crate) use self::share::{Advice, Resources, Share};
+use self::share::ReservedMemory;
+pub(crate) use self::share::{Allowance, ReadShare, Resources};
 
 /// Beyond this many servers, those without a request are forgotten, unless they have lately refused one.
 const MAX_SERVERS: usize = 256;
@@ -52,7 +52,7 @@ type QueuedDownloads = Mutex<BTreeMap<[u8; 32], usize>>;
 #[derive(Default)]
 pub(crate) struct Servers {
     all: Mutex<BTreeMap<String, Arc<Server>>>,
-    memory: Arc<Memory>,
+    memory: Arc<ReservedMemory>,
     caps: RwLock<Option<ConnectionCaps>>,
     queued: Arc<QueuedDownloads>,
 }
@@ -107,7 +107,7 @@ impl fmt::Debug for Servers {
 pub(crate) struct Server {
     name: String,
     controller: Mutex<Controller<oneshot::Sender<Permit>>>,
-    memory: Arc<Memory>,
+    memory: Arc<ReservedMemory>,
     queued: Arc<QueuedDownloads>,
     /// The caller and the path of the request that was served last.
     served_path: Mutex<(u64, String)>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::levels::{Finding, LevelTimes, Levels, Sample, Width, level_of};
+use super::levels::{LevelTimes, LevelVerdict, Levels, Sample, Width, level_of};
 
 /// The rates are forgotten after a pause of this length, because the next file may be served differently.
 const FORGET_AFTER: Duration = Duration::from_secs(1);
@@ -86,7 +86,7 @@ impl Rates {
     }
 
     /// Returns `None` until a level counts.
-    pub(super) fn finding(&self, now: Instant) -> Option<Finding> {
+    pub(super) fn finding(&self, now: Instant) -> Option<LevelVerdict> {
         self.samples.levels.finding(now)
     }
 

@@ -10,7 +10,7 @@ use super::levels::Width;
 
 /// The long reads of all servers, and the bytes that they have reserved.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct ReservedMemory {
     reads: AtomicU64,
     reserved: AtomicU64,
 }
@@ -25,7 +25,7 @@ pub(crate) struct Resources {
 
 /// One read's share. The rates are in bytes per second, and zero while they are unknown.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Advice {
+pub(crate) struct Allowance {
     pub(crate) width: Width,
     /// The rate of one response.
     pub(crate) single_rate: u64,
@@ -41,13 +41,13 @@ pub(crate) struct Advice {
 }
 
 /// Counts a long read and its memory until it is dropped.
-pub(crate) struct Share {
+pub(crate) struct ReadShare {
     pub(crate) gate: Gate,
     resources: Resources,
     reserved: u64,
 }
 
-impl Share {
+impl ReadShare {
     pub(crate) fn take(gate: Gate, resources: Resources) -> Self {
         let mut controller = gate.server.controller.lock();
         controller.rates.advance(Instant::now());
@@ -62,7 +62,7 @@ impl Share {
     }
 
     /// The share of a read that has so many `open` requests.
-    pub(crate) fn advice(&self, open: usize) -> Advice {
+    pub(crate) fn advice(&self, open: usize) -> Allowance {
         let (server, connections) = (&self.gate.server, self.resources.connections);
         let mut controller = server.controller.lock();
         let now = Instant::now();
@@ -70,7 +70,7 @@ impl Share {
         let (rates, found) = (&controller.rates, controller.rates.finding(now));
         let (memory, budget) = (&server.memory, self.resources.memory_bytes);
         let of_others = memory.reserved.load(Relaxed).saturating_sub(self.reserved);
-        Advice {
+        Allowance {
             width: controller.width(now, self.gate.applicant, open, connections),
             single_rate: (found.as_ref()).map_or_else(|| rates.guess(), |it| it.single_rate),
             total_rate: found.map_or(0, |it| it.best_rate / rates.reads as u64),
@@ -88,7 +88,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for ReadShare {
     fn drop(&mut self) {
         self.reserve(0);
         self.gate.server.memory.reads.fetch_sub(1, Relaxed);

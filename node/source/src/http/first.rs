@@ -10,18 +10,18 @@ use tokio::time::sleep;
 
 use super::part::unchanged_headers;
 use super::{ParsedResponse, Read, range_header};
-use crate::body::{ReadError, Tail, Window};
-use crate::failure::{final_, transient};
+use crate::backends::url_parts::has_ticket;
 use crate::held::{Held, held, is_transfer_coded};
-use crate::hints::Strategy;
 use crate::is_web;
-use crate::open_response::OpenResponse;
 use crate::parent::Parents;
 use crate::parent::protocol::Reason;
 use crate::request::PROBE_BYTES;
+use crate::request::hints::Strategy;
 use crate::response::Response;
-use crate::url_parts::has_ticket;
-use crate::validators::settles_in;
+use crate::response::body::{BodyTail, ReadError, Window};
+use crate::response::failure::{final_, transient};
+use crate::response::reuse::OpenResponse;
+use crate::response::validators::settles_in;
 
 /// From this length on, a file that has just changed is requested again once its validator is strong. That wastes less
 /// than 2 %, and lets several hosts read it and resume it.
@@ -441,7 +441,7 @@ impl Read<'_> {
             ..first.head
         };
         self.emit_head((head, first.varies), 0).await?;
-        let mut seam = Tail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
+        let mut seam = BodyTail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
         let window = Window::all(Some(have));
         let given = self
             .sink
@@ -458,7 +458,7 @@ impl Read<'_> {
                 window,
                 &rest.host,
                 Some(&seam),
-                &mut Tail::of(0),
+                &mut BodyTail::of(0),
             )
             .await;
         if matches!(more, Err(ReadError::Failed(_))) {

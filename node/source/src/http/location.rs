@@ -9,11 +9,11 @@ use hyper::Method;
 use hyper::header::HeaderMap;
 
 use super::{ParsedResponse, RequestContext};
-use crate::failure::of_status;
 use crate::held::Held;
-use crate::hints::Location;
 use crate::request::PROBE_BYTES;
-use crate::send::{FinalResponse, Target};
+use crate::request::hints::Location;
+use crate::request::send::{FinalResponse, RequestTarget};
+use crate::response::failure::of_status;
 
 /// The first location may have expired.
 const MAX_LOCATIONS: usize = 2;
@@ -35,7 +35,7 @@ impl RequestContext<'_> {
         if chain.follow(answer.response.status(), answer.response.headers()) != Ok(true) {
             return Location::Useless;
         }
-        Location::At(Box::new(Target {
+        Location::At(Box::new(RequestTarget {
             url: chain.url().clone(),
             headers: chain.headers(),
             has_left_origin: from.has_left_origin || chain.has_left_origin(),
@@ -82,7 +82,7 @@ impl RequestContext<'_> {
                 let Location::At(target) = &*location else {
                     break;
                 };
-                (Target::clone(target), is_new)
+                (RequestTarget::clone(target), is_new)
             };
             let answer = self.get(Some(&target), extra).await;
             let has_content = answer.as_ref().is_ok_and(|it| it.held != Held::Nothing);

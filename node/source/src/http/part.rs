@@ -11,15 +11,15 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::{ParsedResponse, Read, headers, range_header};
-use crate::body::{ReadError, Window};
-use crate::failure::final_;
 use crate::held::Held;
-use crate::hints::Strategy;
 use crate::parts::Role;
 use crate::redact::host_of;
+use crate::request::hints::Strategy;
+use crate::request::send::RequestTarget;
 use crate::response::Response;
-use crate::send::Target;
-use crate::version_match::{Fit, Mismatches};
+use crate::response::body::{ReadError, Window};
+use crate::response::failure::final_;
+use crate::response::version_match::{Mismatches, VersionMatch};
 
 /// Number of responses with another version after which to give up. Several servers may share one name.
 const MAX_MISMATCHES: usize = 5;
@@ -35,7 +35,7 @@ pub(super) struct FoundPart {
     pub(super) answer: ParsedResponse,
     window: Window,
     /// The remembered redirect target that gave it, if any.
-    redirect: Option<Target>,
+    redirect: Option<RequestTarget>,
 }
 
 impl Read<'_> {
@@ -103,7 +103,8 @@ impl Read<'_> {
             if let Some(redirect) = redirect.take() {
                 match asked {
                     Ok(answer) => {
-                        if let Fit::Good(window) = answer.fit(meta, &range, is_conditional) {
+                        if let VersionMatch::Good(window) = answer.fit(meta, &range, is_conditional)
+                        {
                             return Ok(FoundPart {
                                 answer,
                                 window,
@@ -123,7 +124,7 @@ impl Read<'_> {
             }
             let answer = asked?;
             match answer.fit(meta, &range, is_conditional) {
-                Fit::Good(window) => {
+                VersionMatch::Good(window) => {
                     if !is_conditional && by_range {
                         hints.fall_back(key, Strategy::Unconditional);
                     }
@@ -133,16 +134,16 @@ impl Read<'_> {
                         redirect: None,
                     });
                 }
-                Fit::Other => {
+                VersionMatch::Other => {
                     count += 1;
                     if answer.response.status().is_success() {
                         others.add(answer.as_sent());
                     }
                 }
-                Fit::Useless if self.context.refuses_token(&answer) => {
+                VersionMatch::Useless if self.context.refuses_token(&answer) => {
                     return Err(answer.failure().into());
                 }
-                Fit::Useless if is_conditional || by_range => {
+                VersionMatch::Useless if is_conditional || by_range => {
                     let failure = answer.failure();
                     let is_busy = matches!(failure, SourceFailure::Busy { .. });
                     let is_worth_repeating = if self.context.is_stores_passing_error(&answer) {
@@ -163,10 +164,10 @@ impl Read<'_> {
                     }
                     drain(answer.response).await;
                 }
-                Fit::Useless if answer.held == Held::Nothing => {
+                VersionMatch::Useless if answer.held == Held::Nothing => {
                     return Err(answer.failure().into());
                 }
-                Fit::Useless => return Err(self.contradicted(meta).into()),
+                VersionMatch::Useless => return Err(self.contradicted(meta).into()),
             }
         }
         if others.contradict(meta) {
@@ -195,19 +196,21 @@ impl Read<'_> {
         }
         let answer = self.ask_for_part(redirect.as_ref(), &asked).await?;
         match answer.fit(meta, &range, is_conditional) {
-            Fit::Good(window) if window.can_resume => Ok(FoundPart {
+            VersionMatch::Good(window) if window.can_resume => Ok(FoundPart {
                 answer,
                 window,
                 redirect,
             }),
-            Fit::Good(_) | Fit::Other | Fit::Useless => Err(answer.failure()),
+            VersionMatch::Good(_) | VersionMatch::Other | VersionMatch::Useless => {
+                Err(answer.failure())
+            }
         }
     }
 
     /// All reads of the file pass here, so none asks within a pause that the source has named to another.
     async fn ask_for_part(
         &self,
-        redirect: Option<&Target>,
+        redirect: Option<&RequestTarget>,
         asked: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
         let (hints, key) = self.hints();

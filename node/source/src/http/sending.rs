@@ -11,11 +11,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{ParsedResponse, RequestContext, range_header};
 use crate::control::{Reply, Responder, is_refusal};
-use crate::failure::named_pause;
 use crate::held::Held;
 use crate::is_web;
 use crate::redact::host_of;
-use crate::send::{FinalResponse, Hop, Target, send};
+use crate::request::send::{FinalResponse, Hop, RequestTarget, send};
+use crate::response::failure::named_pause;
 
 /// The pauses before a request is repeated. Amazon's SDKs also make up to five attempts.
 const REPEAT_PAUSES: [Duration; 4] = [
@@ -33,14 +33,14 @@ pub(crate) const NO_PLACE: SourceFailure = SourceFailure::Busy {
 };
 
 /// The last attempt at a request.
-struct Sent {
+struct LastAttempt {
     outcome: Result<FinalResponse, SourceFailure>,
     /// Whether it was sent to a redirect target.
     began_elsewhere: bool,
     took: Duration,
 }
 
-fn reply_of(sent: &mut Sent) -> Reply<'_> {
+fn reply_of(sent: &mut LastAttempt) -> Reply<'_> {
     match &mut sent.outcome {
         Ok(last) => {
             let has_left = last.redirect.as_ref().is_some_and(|it| it.has_left_origin);
@@ -71,9 +71,9 @@ impl RequestContext<'_> {
     async fn send_in_turn(
         &self,
         method: &Method,
-        start: &Target,
+        start: &RequestTarget,
         extra: &HeaderMap,
-    ) -> Result<Sent, SourceFailure> {
+    ) -> Result<LastAttempt, SourceFailure> {
         let (client, patience) = (&self.client, self.http.patience);
         let (signer, recipient) = (self.signer, self.recipient);
         let attempt = || async {
@@ -87,7 +87,7 @@ impl RequestContext<'_> {
                 recipient,
             );
             let asked = Instant::now();
-            Sent {
+            LastAttempt {
                 outcome: sending.await,
                 began_elsewhere: start.has_left_origin,
                 took: asked.elapsed(),
@@ -105,7 +105,7 @@ impl RequestContext<'_> {
 
     /// Whether the web server that has refused the request for `refused` takes one for another path. That has no query,
     /// which may be a ticket, and only its status matters.
-    async fn serves_others(&self, refused: &Target) -> bool {
+    async fn serves_others(&self, refused: &RequestTarget) -> bool {
         let path = self.gate.served_path().unwrap_or_else(|| "/".to_owned());
         if !is_web(&self.request.url) || path == refused.url.path() {
             return false;
@@ -126,12 +126,13 @@ impl RequestContext<'_> {
     pub(super) async fn send(
         &self,
         method: Method,
-        start: Option<&Target>,
+        start: Option<&RequestTarget>,
         extra: &HeaderMap,
     ) -> Result<ParsedResponse, SourceFailure> {
         let start = start.unwrap_or(&self.start);
         let answer = loop {
-            let Sent { outcome, took, .. } = self.send_in_turn(&method, start, extra).await?;
+            let LastAttempt { outcome, took, .. } =
+                self.send_in_turn(&method, start, extra).await?;
             let answer = outcome.map(|last| self.parse(start, last));
             let pause = self.pause_before_repeat(answer.as_ref());
             let Some(pause) = pause.filter(|_| took <= MAX_REPEATED_WAIT) else {
@@ -153,7 +154,7 @@ impl RequestContext<'_> {
     }
 
     /// Registries redirect their layers to stores, which need not say that they are.
-    fn note_kind(&self, start: &Target, answer: &ParsedResponse) {
+    fn note_kind(&self, start: &RequestTarget, answer: &ParsedResponse) {
         let has_left = answer.redirect.as_ref().unwrap_or(start).has_left_origin;
         let is_store = self.is_from_store(answer) || has_left && self.request.content.is_some();
         if is_store && answer.held != Held::Nothing {
@@ -193,7 +194,7 @@ impl RequestContext<'_> {
     /// Takes the response to the caller's own request, if there is one.
     pub(super) fn take_first_response(&self) -> Option<ParsedResponse> {
         let (response, redirects) = self.first_response?.take()?;
-        let Target { url, headers, .. } = self.start.clone();
+        let RequestTarget { url, headers, .. } = self.start.clone();
         let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, self.has_secrets);
         let mut hops = Vec::new();
         for (status, headers) in redirects {
@@ -204,7 +205,7 @@ impl RequestContext<'_> {
         let last = FinalResponse {
             response,
             host: host_of(chain.url()),
-            redirect: (!hops.is_empty()).then(|| Target {
+            redirect: (!hops.is_empty()).then(|| RequestTarget {
                 url: chain.url().clone(),
                 headers: chain.headers(),
                 has_left_origin: chain.has_left_origin(),

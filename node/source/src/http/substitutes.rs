@@ -5,10 +5,10 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 
 use super::{ParsedResponse, RequestContext};
-use crate::failure::final_;
-use crate::head::text;
-use crate::hubs::Place;
+use crate::hubs::HubPath;
 use crate::is_web;
+use crate::response::failure::final_;
+use crate::response::head::text;
 
 impl RequestContext<'_> {
     /// Fails if the head of a response shows that it is not the file.
@@ -20,7 +20,7 @@ impl RequestContext<'_> {
             && text(headers, CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"))
             && !headers.contains_key(ETAG)
             && !headers.contains_key(LAST_MODIFIED);
-        if is_page && !is_web(url) && Place::of(url).is_none() {
+        if is_page && !is_web(url) && HubPath::of(url).is_none() {
             return Err(final_(format!(
                 "{host} sends a web page instead of the object; check the endpoint, and any filter on the way"
             )));

@@ -6,11 +6,11 @@ use dfnode_http::drain;
 use dfnode_tracker::Meta;
 
 use super::{ParsedResponse, Read};
-use crate::body::ReadError;
 use crate::held::Held;
-use crate::hints::Strategy;
 use crate::parent::protocol::Reason;
-use crate::parent::{Parents, Wanted};
+use crate::parent::{Parents, WantedVersion};
+use crate::request::hints::Strategy;
+use crate::response::body::ReadError;
 
 impl Read<'_> {
     /// The parents, if this read should ask them.
@@ -87,7 +87,7 @@ impl Read<'_> {
             return Ok(0);
         }
         let request = self.context.request;
-        let wanted = Wanted {
+        let wanted = WantedVersion {
             url: &request.url,
             digest: request.content.as_ref().map(|content| &content.digest),
             meta,

@@ -9,12 +9,12 @@ use hyper::Method;
 use hyper::header::HeaderMap;
 
 use super::{ParsedResponse, Read, range_header};
-use crate::body::ReadError;
 use crate::events::{Confirmed, SourceEvent};
-use crate::failure::transient;
 use crate::held::Held;
-use crate::hints::Strategy;
-use crate::version_match::is_proven_same;
+use crate::request::hints::Strategy;
+use crate::response::body::ReadError;
+use crate::response::failure::transient;
+use crate::response::version_match::is_proven_same;
 
 impl Read<'_> {
     /// Checks whether a version is still current, requesting one byte if the source supports ranges.

@@ -6,7 +6,7 @@ use dfnode_tracker::SourceFailure;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::failure::final_;
+use crate::response::failure::final_;
 
 /// Hugging Face keeps only files of up to 10 MiB in git. Up to this length, a file is read whole to check a range of it.
 pub const MAX_GIT_BYTES: u64 = 16 * 1024 * 1024;

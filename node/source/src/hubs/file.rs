@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::expected::{DigestKind, Expected, MAX_GIT_BYTES, SHA1_DIGITS};
-use super::place::Place;
+use super::path::HubPath;
 use crate::listing::Entry;
 
 /// What a hub says of a file.
@@ -74,7 +74,7 @@ pub fn is_hash(text: &str) -> bool {
 }
 
 /// The entry for `file`, if that is below `folder`.
-pub(super) fn entry(folder: &Place, (place, file): (Place, File)) -> Option<Entry> {
+pub(super) fn entry(folder: &HubPath, (place, file): (HubPath, File)) -> Option<Entry> {
     let path = place
         .path
         .strip_prefix(&folder.path)

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::listings::key_of;
-use super::{File, Hub, Place, hugging_face};
+use super::{File, Hub, HubPath, hugging_face};
 use crate::ReadRequest;
-use crate::requester::Requester;
+use crate::request::requester::Requester;
 
 /// The limit on remembered pairs of repository and credential.
 const MAX_REPOSITORIES: usize = 256;
@@ -88,7 +88,7 @@ impl Refusals {
     }
 }
 
-fn path_key(place: &Place) -> Key {
+fn path_key(place: &HubPath) -> Key {
     blake3::hash(place.path.as_bytes()).into()
 }
 
@@ -99,7 +99,7 @@ impl Default for Grants {
 }
 
 impl Grants {
-    pub(super) fn of(&self, request: &ReadRequest, place: &Place) -> Arc<Answers> {
+    pub(super) fn of(&self, request: &ReadRequest, place: &HubPath) -> Arc<Answers> {
         let (all, key) = (self.0.lock(), key_of(request, place));
         let answers = all.get(&key).unwrap_or_else(|| {
             Arc::new(Answers {
@@ -115,7 +115,7 @@ impl Grants {
 
     /// Ends the caller's grants in the repository, because the hub has denied its `request`.
     pub(crate) fn revoke(&self, request: &ReadRequest) {
-        let Some(place) = Place::of_pinned(&request.what.url) else {
+        let Some(place) = HubPath::of_pinned(&request.what.url) else {
             return;
         };
         let answers = self.of(request, &place);
@@ -140,7 +140,7 @@ impl Answers {
         asked.elapsed() < AUTHORIZATION_TTL && !self.has_refusal_since(asked)
     }
 
-    fn may_be_refused(&self, place: &Place) -> bool {
+    fn may_be_refused(&self, place: &HubPath) -> bool {
         let refusals = self.refusals.lock();
         refusals.is_full() || refusals.files.contains(&path_key(place))
     }
@@ -150,7 +150,7 @@ impl Answers {
     }
 
     /// When the hub was asked, if it calls the repository ungated. It is not asked again if it has lately answered.
-    async fn ungated_at(&self, requester: &Requester<'_>, place: &Place) -> Option<Instant> {
+    async fn ungated_at(&self, requester: &Requester<'_>, place: &HubPath) -> Option<Instant> {
         if place.hub != Hub::HuggingFace {
             return None;
         }
@@ -165,7 +165,7 @@ impl Answers {
     pub(super) async fn ask_gate(
         &self,
         requester: &Requester<'_>,
-        place: &Place,
+        place: &HubPath,
     ) -> Option<Instant> {
         let asked = Instant::now();
         let asking = timeout(GATE_TIMEOUT, hugging_face::is_ungated(requester, place));
@@ -178,7 +178,7 @@ impl Answers {
     pub(super) async fn authorize(
         &self,
         requester: &Requester<'_>,
-        place: &Place,
+        place: &HubPath,
         listed: Option<File>,
         extension: Extension<'_>,
         asking: impl Future<Output = Result<File, SourceFailure>>,
@@ -214,7 +214,7 @@ impl Answers {
 
     async fn ask(
         &self,
-        place: &Place,
+        place: &HubPath,
         asking: impl Future<Output = Result<File, SourceFailure>>,
     ) -> Result<Grant, SourceFailure> {
         let asked = Instant::now();

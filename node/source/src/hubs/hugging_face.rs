@@ -12,13 +12,13 @@ use url::Url;
 use super::expected::SHA1_DIGITS;
 use super::file::{File, entry, is_hash};
 use super::grants::Gate;
-use super::{DigestKind, FileHasher, MAX_GIT_BYTES, Place};
-use crate::failure::final_;
-use crate::head::{number, text};
+use super::{DigestKind, FileHasher, HubPath, MAX_GIT_BYTES};
+use crate::backends::url_parts::{encode, encode_path, with_query};
 use crate::listing::{Page, bounded};
-use crate::requester::Requester;
+use crate::request::requester::Requester;
 use crate::response::Response;
-use crate::url_parts::{encode, encode_path, with_query};
+use crate::response::failure::final_;
+use crate::response::head::{number, text};
 
 /// The header that names the commit of a file.
 pub(super) const COMMIT: &str = "x-repo-commit";
@@ -50,7 +50,7 @@ struct Large {
 
 impl Item {
     /// The file that this item of the listing of `folder` stands for.
-    pub(super) fn file(&self, folder: &Place) -> (Place, File) {
+    pub(super) fn file(&self, folder: &HubPath) -> (HubPath, File) {
         let digest = self
             .lfs
             .as_ref()
@@ -66,11 +66,11 @@ fn url(text: &str) -> Result<Url, SourceFailure> {
     with_query(text, &[]).map_err(final_)
 }
 
-fn api_of(place: &Place) -> String {
+fn api_of(place: &HubPath) -> String {
     format!("{}/api/{}", place.endpoint, place.name())
 }
 
-pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
+pub(super) fn file_url(place: &HubPath) -> Result<Url, SourceFailure> {
     let (revision, path) = (encode(&place.revision), encode_path(&place.path));
     url(&format!(
         "{}/{}/resolve/{revision}/{path}",
@@ -82,7 +82,7 @@ pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
 /// Asks for the name under which the hub keeps a repository.
 pub(super) async fn full_name(
     requester: &Requester<'_>,
-    place: &Place,
+    place: &HubPath,
 ) -> Result<String, SourceFailure> {
     #[derive(Deserialize)]
     struct Repository {
@@ -95,7 +95,7 @@ pub(super) async fn full_name(
 /// Asks whether the hub calls the repository ungated.
 pub(super) async fn is_ungated(
     requester: &Requester<'_>,
-    place: &Place,
+    place: &HubPath,
 ) -> Result<bool, SourceFailure> {
     #[derive(Deserialize)]
     struct Repository {
@@ -112,7 +112,7 @@ pub(super) async fn is_ungated(
 /// Whether a request about the repository gets a 404 that no hub would send.
 pub(super) async fn is_replaced(
     requester: &Requester<'_>,
-    place: &Place,
+    place: &HubPath,
 ) -> Result<bool, SourceFailure> {
     let (name, revision) = (place.name(), place.hub.default_revision());
     let url = url(&format!(
@@ -137,7 +137,7 @@ pub fn is_plain_404(status: StatusCode, headers: &HeaderMap) -> bool {
 /// Asks for the head of a file, which the hub gives only to those who may read it.
 pub(super) async fn describe(
     requester: &Requester<'_>,
-    place: &Place,
+    place: &HubPath,
     listed: Option<File>,
     wants_details: bool,
 ) -> Result<File, SourceFailure> {
@@ -224,7 +224,7 @@ fn length_of(response: &Response) -> Option<u64> {
 /// A cursor is `COMMIT?QUERY`.
 pub(super) async fn list(
     requester: &Requester<'_>,
-    folder: &Place,
+    folder: &HubPath,
     cursor: Option<&str>,
 ) -> Result<Page, SourceFailure> {
     let api = api_of(folder);
@@ -261,7 +261,7 @@ pub(super) async fn list(
 /// Returns the files on one page of the listing of `folder`, which names a commit, and the query of the next page.
 pub(super) async fn tree(
     requester: &Requester<'_>,
-    folder: &Place,
+    folder: &HubPath,
     query: &str,
 ) -> Result<(Vec<Item>, Option<String>), SourceFailure> {
     let (name, commit, path) = (folder.name(), &folder.revision, encode_path(&folder.path));

@@ -7,7 +7,7 @@ use dfnode_http::AUTHORIZATION_TTL;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Place;
+use super::HubPath;
 use super::file::{File, is_hash};
 use crate::ReadRequest;
 
@@ -31,7 +31,7 @@ struct Repository {
     used_at: Instant,
 }
 
-pub(super) fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
+pub(super) fn key_of(request: &ReadRequest, place: &HubPath) -> [u8; 32] {
     let fields = (place.hub, &place.endpoint, place.name(), request.secrets());
     let mut hasher = blake3::Hasher::new();
     hasher.update(format!("{fields:?}").as_bytes());
@@ -39,7 +39,7 @@ pub(super) fn key_of(request: &ReadRequest, place: &Place) -> [u8; 32] {
     hasher.finalize().into()
 }
 
-pub(super) fn file_key(place: &Place) -> [u8; 32] {
+pub(super) fn file_key(place: &HubPath) -> [u8; 32] {
     blake3::hash(format!("{:?}", (&place.revision, &place.path)).as_bytes()).into()
 }
 
@@ -47,8 +47,8 @@ impl Listings {
     pub(super) fn keep_listing(
         &self,
         request: &ReadRequest,
-        folder: &Place,
-        files: impl Iterator<Item = (Place, File)>,
+        folder: &HubPath,
+        files: impl Iterator<Item = (HubPath, File)>,
     ) {
         let (mut all, key, now) = (self.0.lock(), key_of(request, folder), Instant::now());
         all.retain(|_, repository| now - repository.used_at < IDLE_TTL);
@@ -69,7 +69,7 @@ impl Listings {
     pub(super) fn file(
         &self,
         request: &ReadRequest,
-        place: &Place,
+        place: &HubPath,
         max_age: Duration,
     ) -> Option<File> {
         let mut all = self.0.lock();

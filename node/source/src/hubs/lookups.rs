@@ -12,8 +12,8 @@ use tracing::debug;
 
 use super::file::File;
 use super::listings::{file_key, key_of};
-use super::{Place, hugging_face};
-use crate::requester::Requester;
+use super::{HubPath, hugging_face};
+use crate::request::requester::Requester;
 
 /// The limit on remembered folders. The oldest is listed again when it is needed.
 const MAX_FOLDERS: usize = 16;
@@ -33,7 +33,7 @@ pub(crate) struct Lookups(Mutex<VecDeque<Folder>>);
 
 impl Lookups {
     /// Returns `None` if no listing names a digest for the file, because many mirrors have none. `place` names a commit.
-    pub(super) async fn find(&self, requester: &Requester<'_>, place: &Place) -> Option<File> {
+    pub(super) async fn find(&self, requester: &Requester<'_>, place: &HubPath) -> Option<File> {
         let end = place.path.rfind('/').map_or(0, |at| at + 1);
         let folder = place.at(&place.revision, &place.path[..end]);
         let cell = self.cell([key_of(requester.request, &folder), file_key(&folder)]);
@@ -56,7 +56,7 @@ impl Lookups {
     }
 }
 
-async fn list(requester: &Requester<'_>, folder: &Place) -> Result<Files, SourceFailure> {
+async fn list(requester: &Requester<'_>, folder: &HubPath) -> Result<Files, SourceFailure> {
     let (mut files, mut query) = (Files::new(), "recursive=false&expand=false".to_owned());
     for _ in 0..MAX_PAGES {
         let (items, next) = hugging_face::tree(requester, folder, &query).await?;

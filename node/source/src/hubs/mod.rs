@@ -11,7 +11,7 @@ mod hugging_face;
 mod listings;
 mod lookups;
 mod modelscope;
-mod place;
+mod path;
 mod spellings;
 
 use std::time::Duration;
@@ -33,13 +33,13 @@ pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::listings::Listings;
 pub(crate) use self::lookups::Lookups;
-pub use self::place::{Place, path_with_escaped_revision};
+pub use self::path::{HubPath, path_with_escaped_revision};
 pub use self::spellings::{ending_in_file, names_of_server, server_of, usual_host};
-use crate::auth::Auth;
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_};
 use crate::listing::{Page, version_of_tag};
-use crate::requester::Requester;
+use crate::request::auth::Auth;
+use crate::request::requester::Requester;
+use crate::response::failure::{SourceFuture, final_};
 use crate::sign::{self, HttpRules, Signer};
 use crate::{ContentName, ReadRequest, Source};
 
@@ -99,11 +99,11 @@ impl Backend for Hub {
     }
 
     fn normalize(&self, url: &Url) -> Result<Url, String> {
-        Place::parse(*self, url)?.url()
+        HubPath::parse(*self, url)?.url()
     }
 
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure> {
-        Place::of_request(*self, url)?.served_at()
+        HubPath::of_request(*self, url)?.served_at()
     }
 
     fn list<'a>(
@@ -112,7 +112,7 @@ impl Backend for Hub {
         cursor: Option<&'a str>,
     ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
-            let folder = Place::of_request(*self, requester.url())?;
+            let folder = HubPath::of_request(*self, requester.url())?;
             match self {
                 Self::HuggingFace => hugging_face::list(requester, &folder, cursor).await,
                 Self::ModelScope => modelscope::list(requester, &folder, cursor).await,
@@ -131,7 +131,7 @@ impl Source {
     pub async fn authorize(
         &self,
         request: &ReadRequest,
-        place: &Place,
+        place: &HubPath,
         question: Question,
         extension: Extension<'_>,
     ) -> Result<Grant, SourceFailure> {
@@ -164,7 +164,7 @@ impl Source {
     pub async fn describe(
         &self,
         request: &ReadRequest,
-        place: &Place,
+        place: &HubPath,
         question: Question,
     ) -> Result<File, SourceFailure> {
         let authorizing = self.authorize(request, place, question, question.extension());
@@ -174,7 +174,7 @@ impl Source {
     /// Whether the hub tells the caller now that the repository of `place` has no gate.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn is_ungated(&self, request: &ReadRequest, place: &Place) -> bool {
+    pub async fn is_ungated(&self, request: &ReadRequest, place: &HubPath) -> bool {
         let Ok(requester) = self.requester(request) else {
             return false;
         };
@@ -184,13 +184,13 @@ impl Source {
 
     /// Whether the hub's latest answer to the caller is a denial, for any file in the repository of `place`.
     #[doc(hidden)]
-    pub fn has_refused_files(&self, request: &ReadRequest, place: &Place) -> bool {
+    pub fn has_refused_files(&self, request: &ReadRequest, place: &HubPath) -> bool {
         self.grants.of(request, place).has_refused_files()
     }
 
     /// Whether the hub has denied the caller anything in the repository of `place` since that `time`.
     #[doc(hidden)]
-    pub fn has_denied_since(&self, request: &ReadRequest, place: &Place, time: Instant) -> bool {
+    pub fn has_denied_since(&self, request: &ReadRequest, place: &HubPath, time: Instant) -> bool {
         self.grants.of(request, place).has_refusal_since(time)
     }
 
@@ -203,7 +203,7 @@ impl Source {
     pub async fn head_at_hub(
         &self,
         request: &ReadRequest,
-        place: &Place,
+        place: &HubPath,
     ) -> Result<HeaderMap, SourceFailure> {
         let (requester, none) = (self.requester(request)?, HeaderMap::new());
         let answer = requester
@@ -221,8 +221,8 @@ impl Source {
     pub async fn with_owner(
         &self,
         request: &ReadRequest,
-        place: &Place,
-    ) -> Result<Option<Place>, SourceFailure> {
+        place: &HubPath,
+    ) -> Result<Option<HubPath>, SourceFailure> {
         let name = hugging_face::full_name(&self.requester(request)?, place).await?;
         Ok(place.in_repository(&name))
     }
@@ -230,7 +230,7 @@ impl Source {
     /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn is_hub_replaced(&self, request: &ReadRequest, place: &Place) -> bool {
+    pub async fn is_hub_replaced(&self, request: &ReadRequest, place: &HubPath) -> bool {
         let (Hub::HuggingFace, Ok(requester)) = (place.hub, self.requester(request)) else {
             return false;
         };
@@ -268,7 +268,7 @@ impl Source {
             let hub = Hub::of(url).filter(|hub| may_ask && *hub == Hub::HuggingFace)?;
             let (requester, place) = (
                 self.requester(request).ok()?,
-                Place::of_request(hub, url).ok()?,
+                HubPath::of_request(hub, url).ok()?,
             );
             self.lookups.find(&requester, &place).await?.digest
         };
@@ -277,7 +277,7 @@ impl Source {
     }
 }
 
-impl Place {
+impl HubPath {
     /// The web URL of the file.
     ///
     /// # Errors

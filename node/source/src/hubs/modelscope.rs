@@ -6,13 +6,13 @@ use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use url::Url;
 
-use super::Place;
+use super::HubPath;
 use super::file::{File, entry};
-use crate::failure::final_;
+use crate::backends::url_parts::with_query;
 use crate::http::range_header;
 use crate::listing::{Page, bounded};
-use crate::requester::Requester;
-use crate::url_parts::with_query;
+use crate::request::requester::Requester;
+use crate::response::failure::final_;
 
 /// The hub silently cuts a model's listing at this length.
 const MAX_LISTED: usize = 3000;
@@ -43,13 +43,13 @@ struct Item {
 }
 
 impl Item {
-    fn file(&self, folder: &Place) -> (Place, File) {
+    fn file(&self, folder: &HubPath) -> (HubPath, File) {
         let file = File::new(&folder.revision, self.sha256.as_deref(), self.size);
         (folder.at(&folder.revision, &self.path), file)
     }
 }
 
-fn api(place: &Place, end: &str, query: &[(&str, Option<&str>)]) -> Result<Url, SourceFailure> {
+fn api(place: &HubPath, end: &str, query: &[(&str, Option<&str>)]) -> Result<Url, SourceFailure> {
     let query = [&[("Revision", Some(&*place.revision))], query].concat();
     with_query(
         &format!("{}/api/v1/{}/{end}", place.endpoint, place.name()),
@@ -58,17 +58,17 @@ fn api(place: &Place, end: &str, query: &[(&str, Option<&str>)]) -> Result<Url, 
     .map_err(final_)
 }
 
-pub(super) fn file_url(place: &Place) -> Result<Url, SourceFailure> {
+pub(super) fn file_url(place: &HubPath) -> Result<Url, SourceFailure> {
     api(place, "repo", &[("FilePath", Some(&place.path))])
 }
 
-fn is_paged(place: &Place) -> bool {
+fn is_paged(place: &HubPath) -> bool {
     place.kind == "datasets"
 }
 
 async fn items(
     requester: &Requester<'_>,
-    folder: &Place,
+    folder: &HubPath,
     is_deep: bool,
     page: usize,
 ) -> Result<Vec<Item>, SourceFailure> {
@@ -100,7 +100,7 @@ async fn items(
 /// Finds the digest of a file unless it is `listed`, and reads its first byte, because a listing proves no right.
 pub(super) async fn describe(
     requester: &Requester<'_>,
-    place: &Place,
+    place: &HubPath,
     listed: Option<File>,
 ) -> Result<File, SourceFailure> {
     let mut file = listed;
@@ -142,7 +142,7 @@ pub(super) async fn describe(
 /// A cursor is the number of a page.
 pub(super) async fn list(
     requester: &Requester<'_>,
-    folder: &Place,
+    folder: &HubPath,
     cursor: Option<&str>,
 ) -> Result<Page, SourceFailure> {
     let page = cursor.and_then(|page| page.parse().ok()).unwrap_or(1_usize);

@@ -4,8 +4,8 @@
 
 use url::Url;
 
-use super::{Hub, Place};
-use crate::url_parts::decode;
+use super::{Hub, HubPath};
+use crate::backends::url_parts::decode;
 
 /// What may stand before the kind of a repository.
 const API: [&str; 4] = ["api", "openapi", "v1", "resolve-cache"];
@@ -61,7 +61,7 @@ fn words(path: &str) -> Vec<String> {
     words.map(str::to_owned).collect()
 }
 
-impl Place {
+impl HubPath {
     /// The file that a web URL means, if it has the form in which hubs serve files.
     pub fn of_web_url(url: &Url) -> Option<Self> {
         let decoded: Vec<_> = url.path().split('/').map(decode).collect();
@@ -131,15 +131,18 @@ mod tests {
             "hf://datasets/o/r/a?endpoint=http://h:8/at",
             "modelscope://o/r@v1/d/a",
         ] {
-            let place = Place::of(&name.parse().unwrap()).unwrap().unwrap();
-            assert_eq!(Place::of_web_url(&place.served_at().unwrap()), Some(place));
+            let place = HubPath::of(&name.parse().unwrap()).unwrap().unwrap();
+            assert_eq!(
+                HubPath::of_web_url(&place.served_at().unwrap()),
+                Some(place)
+            );
         }
     }
 
     #[test]
     fn a_repository_is_known_in_any_spelling() {
         let url = "hf://Team/model/?endpoint=https://hub.test/at";
-        let place = Place::of(&url.parse().unwrap()).unwrap().unwrap();
+        let place = HubPath::of(&url.parse().unwrap()).unwrap().unwrap();
         for (path, expected) in [
             ("/at/team/MODEL/resolve/main/a?other=1", true),
             ("/at//%74eam%2Fmodel/x/../raw/main/a", true),

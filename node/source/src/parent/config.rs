@@ -10,7 +10,7 @@ use hyper::header::HeaderValue;
 use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
-use crate::auth::has_user_info;
+use crate::request::auth::has_user_info;
 
 const MAX_TOKEN_BYTES: u64 = 4096;
 

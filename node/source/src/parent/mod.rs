@@ -32,7 +32,7 @@ use url::Url;
 use self::config::read_authorization;
 pub use self::config::{ParentConfig, ParentUrl};
 use self::protocol::Reason;
-pub(crate) use self::transfer::Wanted;
+pub(crate) use self::transfer::WantedVersion;
 use crate::Redacted;
 use crate::client::Client;
 

@@ -13,10 +13,10 @@ use url::Url;
 
 use super::protocol::{REFUSAL, ROUTE, Reason, etag_of};
 use super::{Failure, Parent, Parents};
-use crate::body::{ReadError, Sink};
-use crate::head::text;
 use crate::held::{Held, held};
 use crate::http::range_header;
+use crate::response::body::{ReadError, Sink};
+use crate::response::head::text;
 use crate::response::{Response, next_chunk};
 
 const BYTES: Metric = Metric::new(
@@ -33,7 +33,7 @@ const MAX_SILENCE: Duration = Duration::from_mins(2);
 
 /// The version that the source has just named to a read's caller.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct WantedVersion<'a> {
     pub(crate) url: &'a Url,
     /// The digest, if the content is named by it.
     pub(crate) digest: Option<&'a Digest>,
@@ -58,7 +58,7 @@ impl Parents {
     /// Sends as much of `range` to `sink` as the parents deliver, and advances its start.
     pub(crate) async fn deliver(
         &self,
-        wanted: Wanted<'_>,
+        wanted: WantedVersion<'_>,
         range: &mut Range<u64>,
         sink: &Sink,
     ) -> Result<(), ReadError> {
@@ -88,7 +88,7 @@ impl Parents {
     async fn transfer(
         &self,
         parent: &Parent,
-        wanted: Wanted<'_>,
+        wanted: WantedVersion<'_>,
         range: &mut Range<u64>,
         sink: &Sink,
         waits_since: &mut Instant,
@@ -129,7 +129,7 @@ impl Parents {
     async fn open(
         &self,
         parent: &Parent,
-        wanted: Wanted<'_>,
+        wanted: WantedVersion<'_>,
         range: &Range<u64>,
     ) -> Result<Response, Failure> {
         let mut named = wanted.url.clone();

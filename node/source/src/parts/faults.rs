@@ -5,14 +5,14 @@ use std::time::Duration;
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::part::{Part, Request, Spare};
+use super::limits::bytes_in;
+use super::part::{HedgedRequest, Part, Request};
 use super::role::Role;
-use super::shape::bytes_in;
 use super::{DRAIN_TIME, Plan};
-use crate::body::Sink;
-use crate::failure::{silent, transient};
-use crate::pause::Pause;
 use crate::redact::host_of;
+use crate::response::body::Sink;
+use crate::response::failure::{silent, transient};
+use crate::response::retry_after::Pause;
 
 /// A part is silent after this time, and as many usual response times as below.
 const SILENT_AFTER: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const ERRORS_WITHIN: Duration = Duration::from_secs(2);
 
 /// What a read knows of the place where its further parts are requested.
 #[derive(Debug, Default)]
-pub(super) struct Target {
+pub(super) struct PartEndpoint {
     /// When a response came from there, unless it has refused a request since.
     found: Option<Instant>,
     has_served_extra: bool,
@@ -41,7 +41,7 @@ pub(super) struct Target {
     paused_until: Option<Instant>,
 }
 
-impl Target {
+impl PartEndpoint {
     pub(super) fn is_paused(&self) -> bool {
         self.paused_until.is_some_and(|end| Instant::now() < end)
     }
@@ -255,14 +255,14 @@ impl Plan<'_> {
                     // The server lets further requests wait.
                     request.response = None;
                     self.handle_end(index);
-                } else if (answers_others || crawls) && !part.has_had_spare {
-                    part.spare = Some(Spare {
+                } else if (answers_others || crawls) && !part.was_hedged {
+                    part.hedge = Some(HedgedRequest {
                         response: (self.ask)(part.missing(), Role::Extra),
                         from: part.received,
                         head: None,
                         needless_at: part.received + if is_silent { 0 } else { least },
                     });
-                    part.has_had_spare = true;
+                    part.was_hedged = true;
                 }
             }
             index += 1;

@@ -13,10 +13,10 @@
 //! makes it.
 
 mod faults;
+mod limits;
 mod part;
 mod requests;
 mod role;
-mod shape;
 #[cfg(test)]
 mod tests;
 
@@ -35,14 +35,14 @@ use tokio::select;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use self::faults::Target;
-use self::part::{News, Part, Waiting};
+use self::faults::PartEndpoint;
+use self::part::{BufferedEvent, Part, PartEvent};
 pub(crate) use self::role::Role;
-use super::body::{ReadError, Sink};
-use super::control::{Gate, Resources, Server, Share};
+use super::control::{Gate, ReadShare, Resources, Server};
 use super::events::SourceEvent;
 use super::request::{MAX_SHARED_BYTES, PROBE_BYTES};
 use super::{ReadRequest, Source, SourceRead, is_web};
+use crate::response::body::{ReadError, Sink};
 
 /// The connections to one server may take the limit on open files divided by this.
 const DESCRIPTOR_DIVISOR: u64 = 8;
@@ -94,24 +94,24 @@ pub(crate) async fn read(
         memory_bytes: read_ahead_bytes(),
         connections: connections.min(MAX_CONNECTIONS),
     };
-    let share = Share::take(gate, resources);
+    let share = ReadShare::take(gate, resources);
     let mut plan = Plan::new(&ask, request, range, share);
     plan.continues_probe = source.http.has_open_response(request);
     plan.run(sink).await
 }
 
 /// Starts a request for a range.
-type Ask<'a> = &'a (dyn Fn(Range<u64>, Role) -> SourceRead + Sync);
+type RangeRequester<'a> = &'a (dyn Fn(Range<u64>, Role) -> SourceRead + Sync);
 
 /// A read in parts.
 struct Plan<'a> {
-    ask: Ask<'a>,
+    ask: RangeRequester<'a>,
     request: &'a ReadRequest,
     /// Whether the request has anything that may expire.
     has_secrets: bool,
     /// Whether the probe's response reaches to the end, so that the first part needs no request.
     continues_probe: bool,
-    share: Share,
+    share: ReadShare,
     range: Range<u64>,
     began: Instant,
     delivered: u64,
@@ -120,7 +120,7 @@ struct Plan<'a> {
     parts: VecDeque<Part>,
     /// The offset at which a response is cut, once all parts from there on have brought bytes.
     cut: Option<u64>,
-    target: Target,
+    target: PartEndpoint,
     /// The requests that were made only so that some response reaches to the end.
     requests_for_rest: u32,
     /// The requests since the read was wide, or made a long one.
@@ -175,7 +175,12 @@ impl Load {
 }
 
 impl<'a> Plan<'a> {
-    fn new(ask: Ask<'a>, request: &'a ReadRequest, range: Range<u64>, share: Share) -> Self {
+    fn new(
+        ask: RangeRequester<'a>,
+        request: &'a ReadRequest,
+        range: Range<u64>,
+        share: ReadShare,
+    ) -> Self {
         let now = Instant::now();
         Self {
             ask,
@@ -188,7 +193,7 @@ impl<'a> Plan<'a> {
             delivered_at: now,
             parts: VecDeque::new(),
             cut: None,
-            target: Target::default(),
+            target: PartEndpoint::default(),
             requests_for_rest: 0,
             short_requests: 0,
             next_trial: range.start,
@@ -265,9 +270,9 @@ impl<'a> Plan<'a> {
             let news = part.receive(cx, now, index == 0);
             has_news |= news.is_some();
             match news {
-                Some(News::Answered) => self.handle_answer(index),
-                Some(News::Flowing) => self.judge_cut(),
-                Some(News::Ended) => self.handle_end(index),
+                Some(PartEvent::Answered) => self.handle_answer(index),
+                Some(PartEvent::Flowing) => self.judge_cut(),
+                Some(PartEvent::Ended) => self.handle_end(index),
                 None => index += 1,
             }
         }
@@ -281,12 +286,12 @@ impl<'a> Plan<'a> {
     /// Takes the first part's next event, unless a response that was cut has delivered its bytes already.
     fn next_event(&mut self, sink: &Sink) -> Option<SourceEvent> {
         match self.parts.front_mut()?.waiting.pop_front()? {
-            Waiting::Head(mut head, redirects) => {
+            BufferedEvent::Head(mut head, redirects) => {
                 *sink.redirects.lock() = redirects;
                 head.offset = self.delivered;
                 Some(SourceEvent::Head(*head))
             }
-            Waiting::Bytes(at, bytes) => {
+            BufferedEvent::Bytes(at, bytes) => {
                 let known = usize::try_from(self.delivered.checked_sub(at)?).ok()?;
                 let bytes = (known < bytes.len()).then(|| bytes.slice(known..))?;
                 self.delivered += bytes.len() as u64;

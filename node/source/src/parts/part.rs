@@ -12,16 +12,16 @@ use url::Url;
 use super::role::Role;
 use crate::SourceRead;
 use crate::events::{HeadAt, SourceEvent};
-use crate::failure::transient;
+use crate::response::failure::transient;
 
-pub(super) enum Waiting {
+pub(super) enum BufferedEvent {
     Head(Box<HeadAt>, Vec<Url>),
     /// Bytes and their offset.
     Bytes(u64, Bytes),
 }
 
 /// What has happened to a part's request.
-pub(super) enum News {
+pub(super) enum PartEvent {
     Answered,
     /// Its first bytes have come.
     Flowing,
@@ -57,10 +57,10 @@ impl Request {
 }
 
 /// A second request for the rest of a silent or crawling response.
-pub(super) struct Spare {
+pub(super) struct HedgedRequest {
     pub(super) response: SourceRead,
     pub(super) from: u64,
-    /// The spare is dropped once the first response reaches this offset.
+    /// The hedged request is dropped once the first response reaches this offset.
     pub(super) needless_at: u64,
     /// Its head, while it has no bytes yet.
     pub(super) head: Option<SourceEvent>,
@@ -76,10 +76,10 @@ pub(super) struct Part {
     pub(super) request: Request,
     /// When its pace was last judged, and what it had received then.
     pub(super) judged: (Instant, u64),
-    pub(super) spare: Option<Spare>,
-    pub(super) has_had_spare: bool,
+    pub(super) hedge: Option<HedgedRequest>,
+    pub(super) was_hedged: bool,
     pub(super) is_repeated: bool,
-    pub(super) waiting: VecDeque<Waiting>,
+    pub(super) waiting: VecDeque<BufferedEvent>,
 }
 
 impl Part {
@@ -91,8 +91,8 @@ impl Part {
             held_to,
             is_long: false,
             request,
-            spare: None,
-            has_had_spare: false,
+            hedge: None,
+            was_hedged: false,
             is_repeated: false,
             waiting: VecDeque::new(),
         }
@@ -119,7 +119,7 @@ impl Part {
     /// Ends the part at `end` instead.
     pub(super) fn cut(&mut self, end: u64) {
         (self.range.end, self.held_to, self.is_long) = (end, end, false);
-        self.spare = None;
+        self.hedge = None;
         if self.received >= end {
             self.request.response = None;
         }
@@ -131,7 +131,7 @@ impl Part {
         cx: &mut Context<'_>,
         now: Instant,
         is_first: bool,
-    ) -> Option<News> {
+    ) -> Option<PartEvent> {
         while self.is_open() {
             let has_room = self.received < self.held_to || is_first && self.waiting.is_empty();
             if self.has_delivered() && !has_room {
@@ -140,21 +140,21 @@ impl Part {
             }
             let event = self.next_event(cx)?;
             self.request.heard = now;
-            self.spare.take_if(|it| it.needless_at <= self.received);
+            self.hedge.take_if(|it| it.needless_at <= self.received);
             match event {
                 SourceEvent::Head(head) => {
                     let redirects = self.request.response.as_ref()?.redirects();
-                    let head = Waiting::Head(Box::new(head), redirects);
+                    let head = BufferedEvent::Head(Box::new(head), redirects);
                     self.waiting.push_back(head);
                     self.request.is_answered = true;
-                    return Some(News::Answered);
+                    return Some(PartEvent::Answered);
                 }
                 SourceEvent::Bytes(bytes) => {
                     let at = self.received;
                     self.received += bytes.len() as u64;
-                    self.waiting.push_back(Waiting::Bytes(at, bytes));
+                    self.waiting.push_back(BufferedEvent::Bytes(at, bytes));
                     if self.received < self.range.end && at == self.request.from {
-                        return Some(News::Flowing);
+                        return Some(PartEvent::Flowing);
                     } else if self.received < self.range.end {
                         continue;
                     }
@@ -162,38 +162,38 @@ impl Part {
                 SourceEvent::End(Err(failure)) => self.request.failure = Some(failure),
                 SourceEvent::End(Ok(_)) | SourceEvent::Unchanged(_) => {}
             }
-            (self.request.response, self.spare) = (None, None);
-            return Some(News::Ended);
+            (self.request.response, self.hedge) = (None, None);
+            return Some(PartEvent::Ended);
         }
         None
     }
 
-    /// The response's next event, or else the head of a spare that has bytes, which then replaces it.
+    /// The response's next event, or else the head of a hedged request that has bytes, which then replaces it.
     fn next_event(&mut self, cx: &mut Context<'_>) -> Option<SourceEvent> {
         if let Poll::Ready(event) = self.request.response.as_mut()?.poll_next(cx) {
             let broken = || SourceEvent::End(Err(transient("the answer broke off")));
             return Some(event.unwrap_or_else(broken));
         }
-        let spare = self.spare.as_mut()?;
+        let hedge = self.hedge.as_mut()?;
         loop {
-            let Poll::Ready(event) = spare.response.events.poll_recv(cx) else {
+            let Poll::Ready(event) = hedge.response.events.poll_recv(cx) else {
                 return None;
             };
             match event {
-                Some(head @ SourceEvent::Head(_)) => spare.head = Some(head),
+                Some(head @ SourceEvent::Head(_)) => hedge.head = Some(head),
                 Some(bytes @ SourceEvent::Bytes(_)) => {
-                    spare.response.peeked = Some(bytes);
+                    hedge.response.peeked = Some(bytes);
                     break;
                 }
                 Some(SourceEvent::End(_) | SourceEvent::Unchanged(_)) | None => {
-                    self.spare = None;
+                    self.hedge = None;
                     return None;
                 }
             }
         }
-        let spare = self.spare.take()?;
+        let hedge = self.hedge.take()?;
         // Bytes that come twice are delivered once.
-        (self.request.response, self.received) = (Some(spare.response), spare.from);
-        spare.head
+        (self.request.response, self.received) = (Some(hedge.response), hedge.from);
+        hedge.head
     }
 }

@@ -4,9 +4,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Plan;
+use super::limits::{
+    BYTES_PER_CUT, LONG_TIME, ReadLimits, SHORT_PART_BYTES, USUAL_PART_BYTES, bytes_in,
+};
 use super::part::{Part, Request};
 use super::role::Role;
-use super::shape::{BYTES_PER_CUT, LONG_TIME, SHORT_PART_BYTES, Shape, USUAL_PART_BYTES, bytes_in};
 use crate::control::Width;
 use crate::is_web;
 use crate::request::MAX_SHARED_BYTES;
@@ -22,7 +24,7 @@ const TRIAL_SPACING: u64 = 3;
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// Whether so many `missing` bytes are worth a further request to a server that may count them.
-fn is_worth_a_trial(shape: &Shape, missing: u64) -> bool {
+fn is_worth_a_trial(shape: &ReadLimits, missing: u64) -> bool {
     missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
 }
 
@@ -64,7 +66,7 @@ impl Plan<'_> {
 
     /// Whether a response must reach to the end by now. A store at which further requests pay takes many, but the
     /// registry before it counts them. Any other server may take no further one.
-    fn is_rest_due(&self, shape: &Shape) -> bool {
+    fn is_rest_due(&self, shape: &ReadLimits) -> bool {
         let takes_many = shape.is_store && shape.is_wide() && !self.continues_probe;
         self.keeps_rest_open() && (!takes_many || self.began.elapsed() >= REST_AFTER)
     }
@@ -75,7 +77,7 @@ impl Plan<'_> {
     }
 
     /// Makes the only request. It holds back no bytes, so it may be long.
-    fn request_first(&mut self, shape: &Shape) {
+    fn request_first(&mut self, shape: &ReadLimits) {
         let (from, is_web) = (self.delivered, is_web(&self.request.what.url));
         let is_untried = !shape.is_store && !shape.is_wide() && shape.rate > 0;
         let takes_all = self.is_rest_due(shape)
@@ -113,7 +115,7 @@ impl Plan<'_> {
     }
 
     /// Makes up to `free` requests beside the others.
-    fn request_further(&mut self, shape: &Shape, free: u64) {
+    fn request_further(&mut self, shape: &ReadLimits, free: u64) {
         let (Some(last), end) = (self.parts.back(), self.range.end) else {
             return;
         };
@@ -177,7 +179,7 @@ impl Plan<'_> {
     }
 
     /// Where to end the last response, if it is too long for further parts to begin after it.
-    fn cut_of(&self, last: &Part, shape: &Shape) -> Option<u64> {
+    fn cut_of(&self, last: &Part, shape: &ReadLimits) -> Option<u64> {
         let missing = last.range.end.saturating_sub(last.received);
         let is_too_long = if last.is_long {
             shape.is_wide() || self.is_trial_due(shape, missing)
@@ -204,7 +206,7 @@ impl Plan<'_> {
     }
 
     /// Whether a trial is worth the cut of a response from which so many bytes are `missing`.
-    fn is_trial_due(&self, shape: &Shape, missing: u64) -> bool {
+    fn is_trial_due(&self, shape: &ReadLimits, missing: u64) -> bool {
         self.keeps_rest_open()
             && self.delivered >= self.next_trial
             && is_worth_a_trial(shape, missing)

@@ -13,8 +13,8 @@ use tokio::time::{sleep_until, timeout};
 
 use super::*;
 use crate::control::{Flow, Reply, Responder, Servers, Urgency};
-use crate::failure::of_status;
 use crate::http::NO_PLACE;
+use crate::response::failure::of_status;
 use crate::{ContentName, HeadAt, Patience, SourceRequest};
 
 const MB: u64 = 1_000_000;
@@ -266,7 +266,7 @@ impl Scene {
             &ask,
             &request,
             0..self.bytes,
-            Share::take(gate(Urgency::Optional), resources),
+            ReadShare::take(gate(Urgency::Optional), resources),
         );
         let (sender, mut events) = mpsc::channel(1);
         let receiving = async {

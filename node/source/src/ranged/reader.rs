@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{Description, Ranged};
 use crate::ReadRequest;
-use crate::body::{ReadError, Sink};
 use crate::events::{Confirmed, HeadAt, SourceEvent};
-use crate::failure::transient;
+use crate::response::body::{ReadError, Sink};
+use crate::response::failure::transient;
 
 /// The limit moves while the node takes in the last chunk. A read waits this long for room for a piece.
 const PAUSE_FOR_PIECE: Duration = Duration::from_millis(200);

@@ -20,9 +20,9 @@ use url::Url;
 
 pub use self::crypto::RingCrypto;
 pub(crate) use self::vendors::{cos, obs, oss};
-use super::auth::Auth;
-use super::failure::{SourceFuture, final_};
 use super::response::Response;
+use crate::request::auth::Auth;
+use crate::response::failure::{SourceFuture, final_};
 
 static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(RingCrypto));
 

@@ -12,8 +12,8 @@ use ring::hmac::{HMAC_SHA1_FOR_LEGACY_USE_ONLY as HMAC_SHA1, HMAC_SHA256};
 
 use super::crypto::mac;
 use super::{Key, set};
-use crate::head::text;
-use crate::url_parts::{decode, encode};
+use crate::backends::url_parts::{decode, encode};
+use crate::response::head::text;
 
 /// How long a signature for COS is valid.
 const COS_VALID_SECS: i64 = 7200;

@@ -12,7 +12,7 @@ async fn statuses_map_to_source_failures() {
     let cases: [(u16, &[&str], SourceFailure); 9] = [
         (401, &[], SourceFailure::Refused { status: 401 }),
         (403, &[], SourceFailure::Refused { status: 403 }),
-        (407, &[], failure::final_(PROXY_REFUSAL)),
+        (407, &[], response::failure::final_(PROXY_REFUSAL)),
         (410, &[], SourceFailure::Refused { status: 410 }),
         (404, &[], SourceFailure::NotFound),
         (
@@ -317,11 +317,11 @@ async fn untrusted_certificates_require_cacert() {
 #[tokio::test]
 async fn a_stalled_response_races_its_spare() {
     const NEVER: Duration = Duration::from_hours(1);
-    for (first_pause, spare_pause) in [(Duration::from_secs(1), NEVER), (NEVER, Duration::ZERO)] {
+    for (first_pause, hedge_pause) in [(Duration::from_secs(1), NEVER), (NEVER, Duration::ZERO)] {
         let server = Server::start(move |request| {
             if !request.contains("bytes=0-") {
                 return [
-                    vec![Step::Wait(spare_pause)],
+                    vec![Step::Wait(hedge_pause)],
                     good(request, &content(1000), "\"a\""),
                 ]
                 .concat();

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_store::{TaskSummary, version_id};
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
 use dfnode_transport::compression::{Base, DeltaRequest, Reach};
@@ -64,7 +64,7 @@ impl HubFiles {
 
 /// Identifies a hub's file in all revisions, which the query and the fragment name.
 fn hub_file(url: &Url) -> Option<[u8; 32]> {
-    Place::of(url).map(|_| blake3::hash(url[..Position::AfterPath].as_bytes()).into())
+    HubPath::of(url).map(|_| blake3::hash(url[..Position::AfterPath].as_bytes()).into())
 }
 
 /// Whether a version is worth deltas, or keeping as their base. A small file travels in one piece.

@@ -11,7 +11,7 @@ use dfnode_api::get::{Caller, Fetch, GetError, Outcome};
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::{Clock, seed, unix_millis};
 use dfnode_http::Recent;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::pack::is_in_store;
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
@@ -149,7 +149,7 @@ fn without_query(url: &str) -> &str {
 
 /// The model or bucket of a file, and the model or folder that it lies in.
 fn surroundings(url: &Url) -> Option<(Url, Url)> {
-    if let Some(place) = Place::of_pinned(url) {
+    if let Some(place) = HubPath::of_pinned(url) {
         let model = place.at(&place.revision, "").url().ok()?;
         return Some((model.clone(), model));
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{lchown, symlink};
 
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_tests::lab::share_turn;
 
 use super::values::Home;
@@ -40,7 +40,7 @@ fn chosen_names_follow_only_the_users_links() {
 #[test]
 fn a_hubs_cache_follows_no_foreign_link() {
     let Some(_turn) = share_turn(&[]) else { return };
-    let place = Place::of(&"hf://o/r/".parse().unwrap()).unwrap().unwrap();
+    let place = HubPath::of(&"hf://o/r/".parse().unwrap()).unwrap().unwrap();
     let hash = "a".repeat(40);
     for planted in [
         "",

@@ -3,7 +3,7 @@
 use dfnode_api::policy::plain;
 use dfnode_api::sources::{HubChoice, PinnedHubs, RepositoryId, files_of};
 use dfnode_content::{Contents, Target};
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 
 use crate::entries::job::AllJobs;
 use crate::error::Error;
@@ -70,8 +70,8 @@ pub(in crate::jobs) fn of_pins(all: &AllJobs) -> PinnedHubs {
     hubs
 }
 
-fn place_at(name: &str, endpoint: &str) -> Option<Place> {
+fn place_at(name: &str, endpoint: &str) -> Option<HubPath> {
     let place = name.parse::<Target>().ok()?.place()?;
     let endpoint = endpoint.to_owned();
-    Some(Place { endpoint, ..place })
+    Some(HubPath { endpoint, ..place })
 }

@@ -12,8 +12,8 @@ use dfnode_content::{Access, Contents, File, Selection, Target};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::ops::{ListFolder, Principal};
-use dfnode_source::hubs::{Hub, Place, Question, is_hash};
-use dfnode_source::supply::FILE_SCHEME;
+use dfnode_source::caller_source::FILE_SCHEME;
+use dfnode_source::hubs::{Hub, HubPath, Question, is_hash};
 use dfnode_source::{Page, check_scheme, is_web};
 use dfnode_tracker::Digest;
 use tokio::time::timeout;
@@ -93,7 +93,7 @@ fn for_feed(all: &[Resolved]) -> Vec<Resolved> {
         .iter()
         .map(|it| it.name.parse::<Target>().ok()?.place())
         .collect();
-    let overlap = |(one, other): (&Place, &Place)| {
+    let overlap = |(one, other): (&HubPath, &HubPath)| {
         one.name() == other.name()
             && (one.path.starts_with(&other.path) || other.path.starts_with(&one.path))
     };
@@ -116,7 +116,7 @@ fn for_feed(all: &[Resolved]) -> Vec<Resolved> {
 /// Gives a single file of a branch its commit, as a listing does for the files of a folder.
 async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut Contents) -> Result<(), Error> {
     let (Some(Ok(place)), [file], None) = (
-        Place::of(&sent.url),
+        HubPath::of(&sent.url),
         &mut contents.files[..],
         &contents.version,
     ) else {
@@ -344,11 +344,11 @@ async fn add(
 async fn choose_hub(jobs: &Jobs, actor: &Actor, fetch: &mut Fetch) -> bool {
     let node = &jobs.cx.node;
     let settings = node.hooks().source_settings();
-    if matches!(Place::of(&fetch.url), Some(Ok(place)) if settings.is_mirror(place.hub)) {
+    if matches!(HubPath::of(&fetch.url), Some(Ok(place)) if settings.is_mirror(place.hub)) {
         let usual = node.hooks().normalized(&fetch.url).await;
         // An allowlist may admit only the vendor's hub.
         if matches!(check_source(jobs, actor, &usual), Err(Error::Forbidden(_))) {
-            Place::name_endpoint(&mut fetch.url);
+            HubPath::name_endpoint(&mut fetch.url);
         }
     }
     node.sources().choose_hub(&settings, fetch).await.is_some()

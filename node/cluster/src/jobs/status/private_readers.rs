@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_content::Target;
 use dfnode_content::catalogue::{Catalogue, Group};
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use futures::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,10 +57,10 @@ pub(crate) async fn try_login(
         return Ok(());
     }
     // A login is never for a hub that only the node names.
-    let lacks_hub = request.auth().is_some() && Place::lacks_endpoint(&request.url);
+    let lacks_hub = request.auth().is_some() && HubPath::lacks_endpoint(&request.url);
     let typed = lacks_hub.then(|| request.clone());
     if lacks_hub {
-        Place::name_endpoint(&mut request.url);
+        HubPath::name_endpoint(&mut request.url);
     }
     let Some(sent) = Box::pin(node.hooks().as_sent(uid, request))
         .await
@@ -68,7 +68,7 @@ pub(crate) async fn try_login(
     else {
         return Ok(());
     };
-    let Some(Ok(named)) = Place::of(&sent.url) else {
+    let Some(Ok(named)) = HubPath::of(&sent.url) else {
         return Ok(());
     };
     enter_jobs(&jobs).await;
@@ -113,7 +113,7 @@ async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
     if jobs.readers.has(&reader) {
         return None;
     }
-    let top = Place {
+    let top = HubPath {
         endpoint: group.source.clone(),
         ..group.target.place()?
     };
@@ -137,7 +137,7 @@ async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
     Some(())
 }
 
-async fn check_file(jobs: &Jobs, sent: &Fetch, file: &Place) -> Option<()> {
+async fn check_file(jobs: &Jobs, sent: &Fetch, file: &HubPath) -> Option<()> {
     let mut request = sent.clone();
     request.url = file.url().ok()?;
     jobs.cx.node.hooks().policy().check_url(&request.url).ok()?;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{Extension, Grant, Place, Question};
+use dfnode_source::hubs::{Extension, Grant, HubPath, Question};
 use dfnode_tracker::{Extent, SourceFailure};
 
 use super::state::{NOTES_DENIALS, Notes};
 
 impl Notes {
     /// The folder around `place` that `same-readers` names.
-    fn same_readers(&self, place: &Place) -> Option<String> {
+    fn same_readers(&self, place: &HubPath) -> Option<String> {
         let declared = self.node.settings().same_readers();
-        let mut folders = declared.iter().filter_map(|url| Place::of(url)?.ok());
+        let mut folders = declared.iter().filter_map(|url| HubPath::of(url)?.ok());
         let around = folders.find(|it| {
             it.at(&place.revision, &place.path) == *place && place.path.starts_with(&it.path)
         });
@@ -24,7 +24,7 @@ impl Notes {
     pub(super) async fn authorize(
         self: &Arc<Self>,
         request: &Fetch,
-        place: &Place,
+        place: &HubPath,
         question: Question,
     ) -> Result<Grant, SourceFailure> {
         // A job takes no old version, which is no reason to ask for each file of a commit.

@@ -7,7 +7,7 @@ use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::{Redacted, is_web};
 use tokio::time::Instant;
 use tracing::warn;
@@ -46,7 +46,7 @@ impl ResolvedName {
         let mut tree = contents.tree.take();
         let mut listing = None;
         if let Some(sent) = &sent
-            && let Some(Ok(place)) = Place::of(&sent.url)
+            && let Some(Ok(place)) = HubPath::of(&sent.url)
         {
             let revision = contents.version.as_ref().unwrap_or(&place.revision);
             let found = place.at(revision, &place.path);
@@ -119,7 +119,7 @@ impl ResolvedName {
         if !sent.has_credentials() {
             return Some(false);
         }
-        let (Some(listing), Some(Ok(place))) = (&self.listing, Place::of(&sent.url)) else {
+        let (Some(listing), Some(Ok(place))) = (&self.listing, HubPath::of(&sent.url)) else {
             return Some(true);
         };
         let Some(repository) = notes.repository(sent, &place) else {
@@ -141,7 +141,7 @@ impl ResolvedName {
             return Err(UNFIT.to_owned());
         }
         let sent = self.sent.as_ref().ok_or("its source has failed")?;
-        let Some(place) = Place::of(&sent.url).transpose()? else {
+        let Some(place) = HubPath::of(&sent.url).transpose()? else {
             return Ok(match tree {
                 Some(tree) if !sent.has_credentials() => {
                     let all = folder::for_job(notes, sent, &tree).await.ok_or(UNFIT)?;
@@ -151,7 +151,7 @@ impl ResolvedName {
                 Some(_) | None => Vec::new(),
             });
         };
-        let repository = |place: &Place| notes.repository(sent, place);
+        let repository = |place: &HubPath| notes.repository(sent, place);
         let (Some(own), Some(listing)) = (repository(&place), listing) else {
             return Ok(Vec::new());
         };
@@ -180,7 +180,7 @@ impl ResolvedName {
             self.kept = Some(pin);
         }
         if is_public
-            && let Some(Ok(mut short)) = Place::of(&named.url)
+            && let Some(Ok(mut short)) = HubPath::of(&named.url)
             && short.repository != place.repository
         {
             short.endpoint.clone_from(&place.endpoint);
@@ -202,7 +202,7 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [ResolvedName]) -> V
     }
     for subject in subjects {
         let named = match &subject.source {
-            Source::Url(named) if Place::of(&named.url).is_none() => continue,
+            Source::Url(named) if HubPath::of(&named.url).is_none() => continue,
             Source::Url(named) | Source::Listed(named, _) => Arc::clone(named),
             Source::Image(_, reader, _) => {
                 let parts: Vec<_> = subject.parts.iter().collect();

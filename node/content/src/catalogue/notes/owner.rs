@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_http::Wait;
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use dfnode_source::secrets;
 use dfnode_tracker::SourceFailure;
 
@@ -23,8 +23,8 @@ impl Notes {
     pub async fn find_owner(
         self: &Arc<Self>,
         request: &Fetch,
-        place: &Place,
-    ) -> Result<Option<Place>, SourceFailure> {
+        place: &HubPath,
+    ) -> Result<Option<HubPath>, SourceFailure> {
         let repository = self.repository(request, place);
         let noted = repository.as_ref();
         let recall = |reach| Box::pin(async move { noted?.recall_owner(reach).await });

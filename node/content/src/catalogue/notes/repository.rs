@@ -25,7 +25,7 @@ use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{File, Place, Question, is_hash};
+use dfnode_source::hubs::{File, HubPath, Question, is_hash};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -99,7 +99,7 @@ pub struct Repository {
     asked: Instant,
     /// The versions of the file at the place to which the caller has kept access. Only the notes of pins need them.
     kept_digests: Vec<String>,
-    pub(super) place: Place,
+    pub(super) place: HubPath,
 }
 
 fn text(name: String, record: &impl Serialize) -> (String, String) {
@@ -112,7 +112,7 @@ fn lag_ms(asked: Instant) -> u64 {
 }
 
 /// The request of `caller` for `place`, without its login.
-pub(super) fn anonymous(caller: &Fetch, place: &Place) -> Option<Fetch> {
+pub(super) fn anonymous(caller: &Fetch, place: &HubPath) -> Option<Fetch> {
     let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(caller.allowlist().cloned());
     fetch.cacert.clone_from(&caller.cacert);
     Some(fetch)
@@ -121,7 +121,7 @@ pub(super) fn anonymous(caller: &Fetch, place: &Place) -> Option<Fetch> {
 impl Repository {
     /// A caller's own `roots` may vouch for another server, so they have their own notes. Returns `None` if this host
     /// does not stand in for sources.
-    pub fn of(notes: &Arc<Notes>, place: &Place, roots: Option<&[u8]>) -> Option<Self> {
+    pub fn of(notes: &Arc<Notes>, place: &HubPath, roots: Option<&[u8]>) -> Option<Self> {
         let query = roots.map(|pem| format!("?{}", blake3::hash(pem)));
         let url = format!(
             "{}/{}{}",
@@ -456,7 +456,7 @@ impl Repository {
 
     /// The place with the owner that it lacks.
     #[dfnode_base::compiled_once]
-    pub async fn recall_owner(&self, reach: Reach) -> Option<Place> {
+    pub async fn recall_owner(&self, reach: Reach) -> Option<HubPath> {
         let note = self.topic.current(FULL_NAME, reach).await?;
         let Ok(Record::FullName(name)) = serde_json::from_str(&note.text) else {
             return None;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_api::stale_if_error::Meaning;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Hub, Place};
+use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_source::{Entry, Page};
 
 use super::folder;
@@ -16,7 +16,7 @@ use crate::registry::tag;
 use crate::{Selection, Target};
 
 /// The `tree` of a hub's folder as one page.
-pub(super) fn page_of(folder: &Place, commit: String, tree: Tree) -> Option<Page> {
+pub(super) fn page_of(folder: &HubPath, commit: String, tree: Tree) -> Option<Page> {
     let mut page = tree.into_page(|it| {
         folder
             .at(&commit, &format!("{}{}", folder.path, it.path))
@@ -31,7 +31,7 @@ impl Notes {
     pub(super) fn repository(
         self: &Arc<Self>,
         request: &Fetch,
-        place: &Place,
+        place: &HubPath,
     ) -> Option<Repository> {
         let repository = Repository::of(self, place, request.cacert.as_deref())?;
         Some(repository.within(request.allowlist().cloned()))

@@ -8,7 +8,7 @@ use dfnode_api::stale_if_error::{Answer, Attempt, DescribedBy, Filters, Meaning,
 use dfnode_http::{Lapse, Wait};
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Place, Question};
+use dfnode_source::hubs::{File, HubPath, Question};
 use dfnode_source::{Page, ReadRequest, Redacted};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
@@ -105,7 +105,7 @@ impl Notes {
             failures,
             is_paused,
         }: Attempt<'_>,
-        place: &Place,
+        place: &HubPath,
     ) -> UsableNotes {
         let key = key_of((&place.endpoint, place.name(), &request.cacert));
         if request.is_background() {
@@ -128,7 +128,7 @@ impl Notes {
     #[dfnode_base::compiled_once]
     pub async fn is_down(&self, request: &Fetch) -> bool {
         let mut folder = request.clone();
-        if let Some(Ok(place)) = Place::of(&request.url)
+        if let Some(Ok(place)) = HubPath::of(&request.url)
             && let Ok(top) = place.at(&place.revision, "").url()
         {
             folder.url = top;
@@ -141,7 +141,7 @@ impl Notes {
 
     /// Whether something else than the hub answers at its address, so that a 404 says nothing about `place`.
     #[dfnode_base::compiled_once]
-    pub async fn is_hub_replaced(&self, request: &Fetch, place: &Place) -> bool {
+    pub async fn is_hub_replaced(&self, request: &Fetch, place: &HubPath) -> bool {
         Box::pin(
             self.node
                 .sources()
@@ -159,7 +159,7 @@ impl Notes {
     pub async fn describe(
         self: &Arc<Self>,
         request: &Fetch,
-        place: &Place,
+        place: &HubPath,
         question: Question,
     ) -> Result<Result<File, SourceFailure>, NotedFile> {
         Box::pin(self.ask_file(
@@ -174,7 +174,7 @@ impl Notes {
 
     /// Whether the caller gets the file at `place`. During an outage, the notes answer.
     #[dfnode_base::compiled_once]
-    pub async fn may_read(self: &Arc<Self>, request: &Fetch, place: &Place) -> bool {
+    pub async fn may_read(self: &Arc<Self>, request: &Fetch, place: &HubPath) -> bool {
         match self.describe(request, place, AFRESH).await {
             Ok(described) => described.is_ok(),
             Err(recalled) => recalled.file.is_some(),
@@ -184,7 +184,7 @@ impl Notes {
     async fn ask_file(
         self: &Arc<Self>,
         request: &Fetch,
-        place: &Place,
+        place: &HubPath,
         question: Question,
         allowed: UsableNotes,
         wait: Wait,
@@ -397,7 +397,7 @@ impl StaleIfError for Notes {
     fn file<'a>(
         self: Arc<Self>,
         attempt: Attempt<'a>,
-        place: &'a Place,
+        place: &'a HubPath,
         question: Question,
     ) -> Answer<'a, (File, DescribedBy)> {
         Box::pin(async move {
@@ -422,7 +422,7 @@ impl StaleIfError for Notes {
 
     fn first_page(self: Arc<Self>, attempt: Attempt<'_>) -> Answer<'_, Page> {
         Box::pin(async move {
-            let place = Place::of(&attempt.request.url).and_then(Result::ok);
+            let place = HubPath::of(&attempt.request.url).and_then(Result::ok);
             let page = match place.and_then(|place| self.repository(attempt.request, &place)) {
                 Some(repository) => self.list_hub(repository, attempt).await?,
                 None => self.list_folder(attempt).await?,
@@ -449,7 +449,11 @@ impl StaleIfError for Notes {
         })
     }
 
-    fn renew_access<'a>(self: Arc<Self>, request: &'a Fetch, place: &'a Place) -> Answer<'a, bool> {
+    fn renew_access<'a>(
+        self: Arc<Self>,
+        request: &'a Fetch,
+        place: &'a HubPath,
+    ) -> Answer<'a, bool> {
         Box::pin(async move {
             let Some(repository) = self
                 .repository(request, place)
@@ -476,8 +480,8 @@ impl StaleIfError for Notes {
     fn with_owner<'a>(
         self: Arc<Self>,
         request: &'a Fetch,
-        place: &'a Place,
-    ) -> Answer<'a, Option<Place>> {
+        place: &'a HubPath,
+    ) -> Answer<'a, Option<HubPath>> {
         Box::pin(async move { self.find_owner(request, place).await })
     }
 }

@@ -10,7 +10,7 @@ use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
-use dfnode_source::hubs::{Extension, Grant, Place, Question};
+use dfnode_source::hubs::{Extension, Grant, HubPath, Question};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -222,7 +222,7 @@ impl Notes {
     pub(super) async fn ask_hub(
         &self,
         caller: &Fetch,
-        file: &Place,
+        file: &HubPath,
         wants_details: bool,
     ) -> Result<Grant, SourceFailure> {
         let mut request = caller.clone();
@@ -244,19 +244,19 @@ impl Notes {
 
     /// Whether the hub tells `caller` now that the repository of `place` has no gate.
     #[dfnode_base::compiled_once]
-    pub async fn is_ungated(&self, caller: &Fetch, place: &Place) -> bool {
+    pub async fn is_ungated(&self, caller: &Fetch, place: &HubPath) -> bool {
         let read = caller.for_source(Extent::Probe, Vec::new());
         self.node.sources().source().is_ungated(&read, place).await
     }
 
     /// Whether the hub's latest answer to `caller` is a denial, for any file in the repository of `place`.
-    pub(super) fn has_refused_files(&self, caller: &Fetch, place: &Place) -> bool {
+    pub(super) fn has_refused_files(&self, caller: &Fetch, place: &HubPath) -> bool {
         let read = caller.for_source(Extent::Probe, Vec::new());
         self.node.sources().source().has_refused_files(&read, place)
     }
 
     /// Whether the hub has denied `caller` anything in the repository of `place` since that `time`.
-    pub(super) fn has_denied_since(&self, caller: &Fetch, place: &Place, time: Instant) -> bool {
+    pub(super) fn has_denied_since(&self, caller: &Fetch, place: &HubPath, time: Instant) -> bool {
         let read = caller.for_source(Extent::Probe, Vec::new());
         self.node
             .sources()
@@ -268,7 +268,7 @@ impl Notes {
     pub(super) fn is_denial(
         &self,
         caller: &Fetch,
-        place: &Place,
+        place: &HubPath,
         failure: &SourceFailure,
         asked: Instant,
     ) -> bool {

@@ -15,11 +15,11 @@ use super::folder::{Folder, names_of, shows_more};
 use super::html::{Link, MAX_TEXTS, Role};
 use super::index_page::{IndexPage, has_type};
 use super::probe::{self, Kind};
-use crate::failure::final_;
 use crate::file_names::{extension, is_page, is_same_path};
 use crate::listing::{Budget, Entry};
 use crate::redact::host_of;
-use crate::requester::Requester;
+use crate::request::requester::Requester;
+use crate::response::failure::final_;
 
 /// The limit on the further pages of one folder's listing.
 const MAX_PAGES: usize = 10_000;

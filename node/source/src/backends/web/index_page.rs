@@ -7,10 +7,11 @@ use url::Url;
 
 use super::folder::{Folder, names_of};
 use super::html::{Link, MAX_LINKS, Outline, Role};
-use crate::failure::final_;
+use crate::backends::url_parts::encode;
+use crate::backends::xml;
 use crate::file_names::{self, extension, is_page};
-use crate::url_parts::encode;
-use crate::{head, xml};
+use crate::response::failure::final_;
+use crate::response::head;
 
 /// How the titles of listings begin.
 const TITLES: [&str; 2] = ["index of ", "directory listing "];

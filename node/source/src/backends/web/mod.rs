@@ -17,11 +17,11 @@ use url::Url;
 
 use self::folder::Folder;
 use crate::backend::Backend;
-use crate::failure::{SourceFuture, final_};
 use crate::file_names;
 use crate::listing::{BY_INDEX, Entry, Page};
-use crate::requester::Requester;
-use crate::send::FinalResponse;
+use crate::request::requester::Requester;
+use crate::request::send::FinalResponse;
+use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;
 
 /// The cursor for the folders below the first, if that has shown that the server speaks WebDAV.

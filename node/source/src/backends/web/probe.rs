@@ -10,12 +10,12 @@ use url::Url;
 
 use super::folder::{Folder, with_slash};
 use super::index_page::{IndexPage, has_type};
+use crate::backends::url_parts::below;
 use crate::file_names::{extension, is_page, is_same_path};
-use crate::head::text;
 use crate::listing::Entry;
-use crate::requester::{Document, MAX_PAGE_BYTES, Requester};
-use crate::send::FinalResponse;
-use crate::url_parts::below;
+use crate::request::requester::{Document, MAX_PAGE_BYTES, Requester};
+use crate::request::send::FinalResponse;
+use crate::response::head::text;
 
 /// The files that servers send in the place of a listing.
 const INDEX_FILES: [&str; 2] = ["index.html", "index.htm"];

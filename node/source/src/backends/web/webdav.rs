@@ -4,9 +4,9 @@ use dfnode_tracker::SourceFailure;
 use url::Url;
 
 use super::folder::{Folder, names_of};
-use crate::failure::final_;
+use crate::backends::xml::{self, Fields};
 use crate::listing::{Budget, Entry};
-use crate::xml::{self, Fields};
+use crate::response::failure::final_;
 
 /// Returns the entries of `folder`. Fails unless each record of `text` is the folder or lies in it.
 ///

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_node::ops::SoughtTask;
-use dfnode_source::hubs::{File, Place};
+use dfnode_source::hubs::{File, HubPath};
 
 use super::anonymous_refusals::AnonymousRefusals;
 use super::{FILES, Record, Repository, WantedFiles};
@@ -173,7 +173,7 @@ impl Repository {
     }
 
     /// The caller's request for `place`, without its login.
-    pub(super) fn request(&self, place: &Place) -> Option<Fetch> {
+    pub(super) fn request(&self, place: &HubPath) -> Option<Fetch> {
         let mut fetch = Fetch::new(place.url().ok()?).with_allowlist(self.allowlist.clone());
         fetch.cacert = self.roots.as_deref().map(<[u8]>::to_vec);
         Some(fetch)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{File, Place};
+use dfnode_source::hubs::{File, HubPath};
 
 use super::{FILES, Record, Repository, text};
 use crate::catalogue::notes::chunked;
@@ -17,7 +17,7 @@ const MAX_SHORT_FILES: usize = 1000;
 #[derive(Clone)]
 pub(crate) struct JobListing {
     /// The folder or file, at the job's commit.
-    pub(super) place: Place,
+    pub(super) place: HubPath,
     /// A single file has one item, with an empty path.
     pub(super) tree: Arc<Tree>,
     /// The hub's description of a single file.
@@ -39,7 +39,7 @@ fn id_of(name: &str, first_text: &str) -> String {
 
 impl JobListing {
     /// Without a `tree`, `place` names a file.
-    pub(crate) fn new(place: Place, tree: Option<Tree>) -> Self {
+    pub(crate) fn new(place: HubPath, tree: Option<Tree>) -> Self {
         let tree = tree.unwrap_or_else(|| {
             Tree::new(vec![Item {
                 held: true,
@@ -102,7 +102,7 @@ impl JobListing {
         self.tree.items[self.position(path)?].tag.as_deref()
     }
 
-    pub(super) fn place_at(&self, at: usize) -> Place {
+    pub(super) fn place_at(&self, at: usize) -> HubPath {
         let path = format!("{}{}", self.place.path, self.tree.items[at].path);
         self.place.at(&self.place.revision, &path)
     }
@@ -117,7 +117,7 @@ impl JobListing {
 
     /// The name and text of its note.
     pub(super) fn text(&self) -> (String, String) {
-        let Place { revision, path, .. } = &self.place;
+        let HubPath { revision, path, .. } = &self.place;
         match &self.single {
             Some(file) => text(
                 format!("file {revision} {path}"),

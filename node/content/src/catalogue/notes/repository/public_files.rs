@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dfnode_api::sources::with_retries;
 use dfnode_node::get::GetError;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Place};
+use dfnode_source::hubs::{File, HubPath};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
@@ -50,14 +50,14 @@ impl PublicFiles {
     }
 
     /// The sample for a pin's term, which is public only if all its files are.
-    pub(crate) fn sample(&self, listing: &JobListing) -> Option<Place> {
+    pub(crate) fn sample(&self, listing: &JobListing) -> Option<HubPath> {
         let rank = |at: &usize| (!self.public.contains(at), listing.tree.items[*at].length);
         Some(listing.place_at(listing.held().max_by_key(rank)?))
     }
 }
 
 /// The place in its own revision and then in the usual branch, because a hub may drop a commit from its history.
-fn with_fallback(place: &Place) -> Vec<Place> {
+fn with_fallback(place: &HubPath) -> Vec<HubPath> {
     let mut both = vec![
         place.clone(),
         place.at(place.hub.default_revision(), &place.path),
@@ -68,7 +68,7 @@ fn with_fallback(place: &Place) -> Vec<Place> {
 
 impl Repository {
     /// Whether the hub lists `folder` to anybody. An ingress's 404 is an error.
-    pub(super) async fn lists_to_anybody(&self, folder: &Place) -> Result<bool, GetError> {
+    pub(super) async fn lists_to_anybody(&self, folder: &HubPath) -> Result<bool, GetError> {
         let (source, asked) = (self.notes.node.sources().source(), Instant::now());
         for folder in with_fallback(folder) {
             let request = self.request(&folder).ok_or(GetError::NotFound)?;
@@ -90,7 +90,7 @@ impl Repository {
     #[dfnode_base::compiled_once]
     async fn public_file(
         &self,
-        file: Place,
+        file: HubPath,
         listed: Option<&str>,
     ) -> Result<Option<File>, SourceFailure> {
         let Some(request) = self.request(&file) else {
@@ -136,7 +136,7 @@ impl Repository {
     pub(super) async fn survey(
         &self,
         listing: &JobListing,
-        folder: Option<&Place>,
+        folder: Option<&HubPath>,
         files: Vec<usize>,
     ) -> PublicFiles {
         let mut survey = self.survey_once(listing, folder, files).await;
@@ -154,7 +154,7 @@ impl Repository {
     async fn survey_once(
         &self,
         listing: &JobListing,
-        folder: Option<&Place>,
+        folder: Option<&HubPath>,
         mut files: Vec<usize>,
     ) -> PublicFiles {
         let closures = self.closures(Reach::Keepers).await;

@@ -5,7 +5,7 @@
 
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Grant, Place};
+use dfnode_source::hubs::{Grant, HubPath};
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl Repository {
     }
 
     /// Asks for `file` without a login, and notes a denial.
-    async fn ask_anonymously(&self, file: &Place) -> Result<Grant, SourceFailure> {
+    async fn ask_anonymously(&self, file: &HubPath) -> Result<Grant, SourceFailure> {
         let request = self.request(file).ok_or(SourceFailure::NotFound)?;
         let asked = Instant::now();
         let answer = self.notes.ask_hub(&request, file, false).await;
@@ -67,7 +67,7 @@ impl Repository {
 
     /// Whether the hub tells a caller without a login that the repository has no gate. This notes a denial.
     #[dfnode_base::compiled_once]
-    pub(super) async fn is_ungated_for_anybody(&self, place: &Place) -> bool {
+    pub(super) async fn is_ungated_for_anybody(&self, place: &HubPath) -> bool {
         let (top, asked) = (place.at(&place.revision, ""), Instant::now());
         let Some(request) = self.request(&top) else {
             return false;

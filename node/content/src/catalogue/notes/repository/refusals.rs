@@ -15,7 +15,7 @@ use dfnode_http::{LoginAttempt, RefusalListener, ResponseClass, classify};
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Hub, Place, ending_in_file, is_plain_404, names_of_server, server_of};
+use dfnode_source::hubs::{Hub, HubPath, ending_in_file, is_plain_404, names_of_server, server_of};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use hyper::header::{AUTHORIZATION, HeaderMap};
@@ -116,7 +116,7 @@ impl Repository {
             entries.extend(serde_json::from_str::<Vec<Entry>>(&json).unwrap_or_default());
         }
         let repository = |entry: Entry| {
-            let top = Place::of(&entry.top.parse().ok()?)?.ok()?;
+            let top = HubPath::of(&entry.top.parse().ok()?)?.ok()?;
             let mut repository = Self::of(notes, &top, None)?;
             repository.topic.url = entry.topic.parse().ok()?;
             Some(repository)
@@ -126,7 +126,7 @@ impl Repository {
 }
 
 /// The caller of `attempt`, with a request for `place`.
-fn caller_of(attempt: &LoginAttempt, place: &Place) -> Option<Fetch> {
+fn caller_of(attempt: &LoginAttempt, place: &HubPath) -> Option<Fetch> {
     let mut caller = Fetch::new(place.url().ok()?).with_allowlist(attempt.allowlist.clone());
     let login = attempt.login.as_ref()?.to_str().ok()?.to_owned();
     caller.headers = vec![(AUTHORIZATION.to_string(), login)];
@@ -175,7 +175,7 @@ fn public_consequence(
     notes: &Arc<Notes>,
     attempt: &LoginAttempt,
 ) -> Option<BoxFuture<'static, ()>> {
-    let place = Place::of_web_url(&attempt.uri.to_string().parse().ok()?)?;
+    let place = HubPath::of_web_url(&attempt.uri.to_string().parse().ok()?)?;
     let roots = attempt.roots.as_ref().map(|it| &*it.0);
     let repository = Repository::of(notes, &place, roots)?.within(attempt.allowlist.clone());
     let is_read = matches!(attempt.method, Method::GET | Method::HEAD);

@@ -7,7 +7,7 @@ use dfnode_api::access::kept_access::{Token, TokenStatus};
 use dfnode_http::Lapse;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{Place, is_hash};
+use dfnode_source::hubs::{HubPath, is_hash};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
 
@@ -27,7 +27,7 @@ const fn standing_after(lapse: Lapse) -> TokenStatus {
 impl Repository {
     /// Asks the hub for a `file` that exists, with only the token, and notes a refusal.
     #[dfnode_base::compiled_once]
-    pub(super) async fn ask(&self, caller: &Fetch, token: &Token, file: &Place) -> TokenStatus {
+    pub(super) async fn ask(&self, caller: &Fetch, token: &Token, file: &HubPath) -> TokenStatus {
         let (notes, mut request) = (&self.notes, token.alone_in(caller));
         let Ok(url) = file.url() else {
             return TokenStatus::Undecided;

@@ -14,7 +14,7 @@ use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, Grant, Place};
+use dfnode_source::hubs::{File, Grant, HubPath};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -35,7 +35,7 @@ pub(crate) struct KeptPin {
     /// When the job began.
     pub(crate) began: Instant,
     /// The sample for its term, with the hub's description.
-    pub(crate) sample: (Place, File),
+    pub(crate) sample: (HubPath, File),
     pub(crate) listing: JobListing,
 }
 
@@ -219,7 +219,7 @@ impl Repository {
     }
 
     /// Whether a reader of `file` may list `pin`. A public file does not show private ones, whose digests hubs hide.
-    async fn may_list(&self, pin: &Pin, file: &Place) -> bool {
+    async fn may_list(&self, pin: &Pin, file: &HubPath) -> bool {
         let (commit, sample) = &pin.term.sample;
         let at = self.with_path(&file.path);
         let public = at.job_listings(commit, Reach::Here).await;
@@ -229,7 +229,7 @@ impl Repository {
     }
 
     /// Counts the grant of a pinned `file`. Returns the time of the oldest grant once all files have one.
-    fn tally(&self, reader: &Reader<'_>, file: &Place, asked: Instant) -> Option<Instant> {
+    fn tally(&self, reader: &Reader<'_>, file: &HubPath, asked: Instant) -> Option<Instant> {
         let pin = reader.pin;
         let (all, listing) = (self.notes.tallies.lock(), &pin.files.listing);
         let key = key_of((self.hashes_of(reader.token), &pin.files.id));

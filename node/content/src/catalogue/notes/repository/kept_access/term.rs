@@ -3,7 +3,7 @@
 use dfnode_api::access::kept_access::Token;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::Place;
+use dfnode_source::hubs::HubPath;
 use serde::{Deserialize, Serialize};
 
 use super::token::Scope;
@@ -32,7 +32,7 @@ impl AccessTerm {
         self.is_ungated.is_none()
     }
 
-    pub(super) fn sample_in(&self, repository: &Place) -> Place {
+    pub(super) fn sample_in(&self, repository: &HubPath) -> HubPath {
         repository.at(&self.sample.0, &self.sample.1)
     }
 

@@ -5,25 +5,25 @@ use std::time::Duration;
 use dfnode_tracker::{Freshness, Meta, SourceHead, VersionId};
 use hyper::header::{self, AsHeaderName, HeaderMap};
 
-use super::held::Held;
 use super::{checksums, validators};
 use crate::HeaderRole;
+use crate::held::Held;
 
 /// A `Content-Range` of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ContentRange {
+pub(crate) struct ContentRange {
     /// First and last byte; `None` for an unsatisfiable range.
-    pub(super) span: Option<(u64, u64)>,
+    pub(crate) span: Option<(u64, u64)>,
     /// The resource's length, if given.
-    pub(super) total: Option<u64>,
+    pub(crate) total: Option<u64>,
 }
 
 impl ContentRange {
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         Self::parse(text(headers, header::CONTENT_RANGE)?)
     }
 
-    pub(super) fn parse(value: &str) -> Option<Self> {
+    pub(crate) fn parse(value: &str) -> Option<Self> {
         let (unit, range) = value.trim().split_at_checked("bytes".len())?;
         if !unit.eq_ignore_ascii_case("bytes") {
             return None;
@@ -47,14 +47,14 @@ impl ContentRange {
 }
 
 /// Parses a byte count, accepting only digits.
-pub(super) fn number(text: &str) -> Option<u64> {
+pub(crate) fn number(text: &str) -> Option<u64> {
     let text = text.trim();
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().ok())?
 }
 
 /// Parses the head of a response whose body contains `held`.
-pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> SourceHead {
+pub(crate) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> SourceHead {
     let digest = checksums::version_digest(headers);
     SourceHead {
         length: held.total(),
@@ -72,7 +72,7 @@ pub(super) fn read(held: Held, headers: &HeaderMap, credentialed: bool) -> Sourc
 }
 
 /// Applies the headers of a redirect that led to `head`. The strictest hop counts.
-pub(super) fn restrict(head: &mut SourceHead, redirect: &HeaderMap) {
+pub(crate) fn restrict(head: &mut SourceHead, redirect: &HeaderMap) {
     let rest = |told: Freshness| {
         let lifetime = told.lifetime.unwrap_or(Duration::MAX);
         lifetime.saturating_sub(told.age)
@@ -85,7 +85,7 @@ pub(super) fn restrict(head: &mut SourceHead, redirect: &HeaderMap) {
 }
 
 /// Computes how long a response may be used without revalidation (RFC 9111, §4.2 and §5.2.2).
-pub(super) fn freshness(headers: &HeaderMap) -> Freshness {
+pub(crate) fn freshness(headers: &HeaderMap) -> Freshness {
     let seconds = |text: &str| {
         text.trim()
             .trim_matches('"')
@@ -193,7 +193,7 @@ pub fn varies(answer: &HeaderMap, own: &[(String, String)]) -> bool {
     })
 }
 
-pub(super) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+pub(crate) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 

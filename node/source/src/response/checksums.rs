@@ -8,7 +8,7 @@ use dfnode_tracker::Digest;
 use hyper::header::{self, HeaderMap};
 
 use super::head::text;
-use super::held::Held;
+use crate::held::Held;
 
 /// Ignores stray bits in the last digit. All releases must agree on which headers name a version.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -19,7 +19,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Parses the file's SHA-256 in the RFC 9530 form `sha-256=:BASE64:`.
 ///
 /// Only the first header line is used. All nodes must agree on this, or one version would get two ids.
-pub(super) fn version_digest(headers: &HeaderMap) -> Option<Digest> {
+pub(crate) fn version_digest(headers: &HeaderMap) -> Option<Digest> {
     let mut members = text(headers, "repr-digest")?.split(',');
     members.find_map(|member| {
         let (name, digest) = member.trim().split_once('=')?;
@@ -29,7 +29,7 @@ pub(super) fn version_digest(headers: &HeaderMap) -> Option<Digest> {
 }
 
 /// Returns the strongest whole-file checksum among those that object stores and repositories send.
-pub(super) fn of_whole(headers: &HeaderMap, held: Held) -> Option<Digest> {
+pub(crate) fn of_whole(headers: &HeaderMap, held: Held) -> Option<Digest> {
     let value = |name: &str| text(headers, name).map(str::trim);
     let of_artifactory = || value("x-checksum-sha256").and_then(sha256_in_hex);
     let of_s3 = || {

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap};
 
-use crate::pause::{Pause, until_renewal};
+use crate::response::retry_after::{Pause, until_renewal};
 
 /// Retry delay for a busy source that sends no valid `Retry-After`.
 const DEFAULT_RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -22,16 +22,16 @@ pub const PROXY_REFUSAL: &str = "a proxy refused the request with status 407";
 /// The result of something that a backend asks of its source.
 pub(crate) type SourceFuture<'a, T> = BoxFuture<'a, Result<T, SourceFailure>>;
 
-pub(super) fn transient(what: impl Into<String>) -> SourceFailure {
+pub(crate) fn transient(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Transient { what: what.into() }
 }
 
-pub(super) fn silent(host: &str, time: Duration) -> SourceFailure {
+pub(crate) fn silent(host: &str, time: Duration) -> SourceFailure {
     let seconds = time.as_secs_f32();
     transient(format!("{host} has sent nothing for {seconds} s"))
 }
 
-pub(super) fn final_(what: impl Into<String>) -> SourceFailure {
+pub(crate) fn final_(what: impl Into<String>) -> SourceFailure {
     SourceFailure::Final { what: what.into() }
 }
 
@@ -89,14 +89,14 @@ pub(crate) fn named_pause(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Classifies an error while reading a body.
-pub(super) fn of_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
+pub(crate) fn of_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
     let cause = root_cause(error);
     transient(format!("the connection to {host} broke: {cause}"))
 }
 
 /// Classifies an error in a body that is delimited by connection close. Over TLS this needs `close_notify`; otherwise
 /// anyone on the path could truncate the body.
-pub(super) fn of_unframed_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
+pub(crate) fn of_unframed_error(error: &(dyn Error + 'static), host: &str) -> SourceFailure {
     let io = find::<io::Error>(error);
     if io.is_none_or(|error| error.kind() != io::ErrorKind::UnexpectedEof) {
         return of_error(error, host);

@@ -8,28 +8,28 @@ use hyper::header::TRANSFER_ENCODING;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::control::Flow;
-use super::events::{Redirects, SourceEvent};
 use super::failure::{final_, of_error, of_unframed_error, silent, transient};
-use super::response::{Response, next_chunk};
-use super::timeouts::Patience;
+use super::{Response, next_chunk};
+use crate::control::Flow;
+use crate::events::{Redirects, SourceEvent};
+use crate::request::timeouts::Patience;
 
 /// The part of a body to deliver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Window {
+pub(crate) struct Window {
     /// Number of leading bytes to discard.
-    pub(super) skip: u64,
+    pub(crate) skip: u64,
     /// Number of bytes to deliver after those; `None` for the rest.
-    pub(super) take: Option<u64>,
+    pub(crate) take: Option<u64>,
     /// The announced length of the body.
-    pub(super) body_bytes: Option<u64>,
+    pub(crate) body_bytes: Option<u64>,
     /// Whether another request can resume this body if it breaks.
-    pub(super) can_resume: bool,
+    pub(crate) can_resume: bool,
 }
 
 impl Window {
     /// Selects the whole body.
-    pub(super) const fn all(body_bytes: Option<u64>) -> Self {
+    pub(crate) const fn all(body_bytes: Option<u64>) -> Self {
         Self {
             skip: 0,
             take: None,
@@ -41,21 +41,21 @@ impl Window {
 
 /// The last bytes of a body, kept for comparison with an overlapping body.
 #[derive(Debug)]
-pub(super) struct Tail {
+pub(crate) struct BodyTail {
     bytes: BytesMut,
     keep: usize,
 }
 
-impl Tail {
+impl BodyTail {
     /// Creates a tail of at most `keep` bytes.
-    pub(super) fn of(keep: usize) -> Self {
+    pub(crate) fn of(keep: usize) -> Self {
         Self {
             bytes: BytesMut::new(),
             keep,
         }
     }
 
-    pub(super) fn see(&mut self, bytes: &[u8]) {
+    pub(crate) fn see(&mut self, bytes: &[u8]) {
         let fresh = &bytes[bytes.len().saturating_sub(self.keep)..];
         let surplus = (self.bytes.len() + fresh.len()).saturating_sub(self.keep);
         self.bytes.advance(surplus);
@@ -63,7 +63,7 @@ impl Tail {
     }
 
     /// Whether the tail contains `bytes` at offset `at`.
-    pub(super) fn continues(&self, at: u64, bytes: &[u8]) -> bool {
+    pub(crate) fn continues(&self, at: u64, bytes: &[u8]) -> bool {
         let start = usize::try_from(at).unwrap_or(usize::MAX);
         let end = start.saturating_add(bytes.len());
         self.bytes.get(start..end) == Some(bytes)
@@ -71,7 +71,7 @@ impl Tail {
 }
 
 /// Why delivery of a body stopped early.
-pub(super) enum ReadError {
+pub(crate) enum ReadError {
     Failed(SourceFailure),
     /// The receiver was dropped.
     Cancelled,
@@ -84,21 +84,21 @@ impl From<SourceFailure> for ReadError {
 }
 
 /// Tells the receiver that a resumable body has stalled.
-pub(super) type Stalls = mpsc::Sender<SourceFailure>;
+pub(crate) type StallReporter = mpsc::Sender<SourceFailure>;
 
 /// The destination of a body, with its rate limits and timeouts.
-pub(super) struct Sink {
-    pub(super) events: mpsc::Sender<SourceEvent>,
+pub(crate) struct Sink {
+    pub(crate) events: mpsc::Sender<SourceEvent>,
     /// Without this, a stall ends the read.
-    pub(super) stalls: Option<Stalls>,
-    pub(super) redirects: Redirects,
-    pub(super) limits: Vec<Meter>,
-    pub(super) patience: Patience,
-    pub(super) flow: Option<Flow>,
+    pub(crate) stalls: Option<StallReporter>,
+    pub(crate) redirects: Redirects,
+    pub(crate) limits: Vec<Meter>,
+    pub(crate) patience: Patience,
+    pub(crate) flow: Option<Flow>,
 }
 
 impl Sink {
-    pub(super) async fn emit(&self, event: SourceEvent) -> Result<(), ReadError> {
+    pub(crate) async fn emit(&self, event: SourceEvent) -> Result<(), ReadError> {
         if let Some(flow) = &self.flow {
             flow.see(&event);
         }
@@ -109,30 +109,30 @@ impl Sink {
     }
 
     /// Whether the source has yet to send a byte, as far as that can be told beside a rate limit.
-    pub(super) fn has_no_bytes(&self) -> bool {
+    pub(crate) fn has_no_bytes(&self) -> bool {
         self.flow.as_ref().is_some_and(|it| !it.has_begun())
             && !self.limits.iter().any(Meter::is_exhausted)
     }
 
     /// Delivers the `window` of a body and returns the number of bytes delivered.
-    pub(super) async fn pump(
+    pub(crate) async fn pump(
         &self,
         body: Response,
         window: Window,
         host: &str,
     ) -> Result<u64, ReadError> {
-        self.pump_between(body, window, host, None, &mut Tail::of(0))
+        self.pump_between(body, window, host, None, &mut BodyTail::of(0))
             .await
     }
 
     /// Like [`pump`](Self::pump), but checks the skipped bytes against `before` and keeps the last bytes in `after`.
-    pub(super) async fn pump_between(
+    pub(crate) async fn pump_between(
         &self,
         mut body: Response,
         window: Window,
         host: &str,
-        before: Option<&Tail>,
-        after: &mut Tail,
+        before: Option<&BodyTail>,
+        after: &mut BodyTail,
     ) -> Result<u64, ReadError> {
         let (mut skip, mut read, mut given) = (window.skip, 0_u64, 0_u64);
         while window.take != Some(given) {
@@ -175,7 +175,7 @@ impl Sink {
     }
 
     /// Sends bytes to the receiver, within the rate limits.
-    pub(super) async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
+    pub(crate) async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
         while !bytes.is_empty() {
             let turns = self.limits.iter().map(Meter::turn_bytes);
             let slice = usize::try_from(turns.fold(u64::MAX, u64::min)).unwrap_or(usize::MAX);
@@ -230,7 +230,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_tail_keeps_the_last_bytes(body in proptest::collection::vec(any::<u8>(), 0..60), keep in 0_usize..20, chunk in 1_usize..30) {
-            let mut tail = Tail::of(keep);
+            let mut tail = BodyTail::of(keep);
             body.chunks(chunk).for_each(|bytes| tail.see(bytes));
             let end = &body[body.len().saturating_sub(keep)..];
             prop_assert_eq!(&tail.bytes[..], end);

@@ -48,7 +48,7 @@ const TOKEN_MARKS: &[&str] = &[
 /// The validators as they were sent, for comparison with those of a known version. `W/` tags are left out.
 ///
 /// So is a date that stands alone in a response for one user, because other users' files can have the same.
-pub(super) fn sent(headers: &HeaderMap) -> Validators {
+pub(crate) fn sent(headers: &HeaderMap) -> Validators {
     let kept = |name| {
         let value = text(headers, name).map(str::trim);
         value.filter(|value| value.len() <= MAX_VALIDATOR_BYTES)
@@ -63,7 +63,7 @@ pub(super) fn sent(headers: &HeaderMap) -> Validators {
 }
 
 /// The validators that no other content of this URL can have.
-pub(super) fn strong(headers: &HeaderMap) -> Validators {
+pub(crate) fn strong(headers: &HeaderMap) -> Validators {
     let Validators {
         etag,
         last_modified,
@@ -131,7 +131,7 @@ fn digits(number: u64, base: u32) -> String {
 ///
 /// Such a tag cannot prove that two responses are equal, but it shows that they differ. One made from the time says no
 /// more than the date.
-pub(super) fn weak_tag(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn weak_tag(headers: &HeaderMap) -> Option<String> {
     let tag = text(headers, header::ETAG)?.trim();
     let (sent, modified) = (sent(headers), seconds(headers, header::LAST_MODIFIED)?);
     let is_date = |number: u64| {
@@ -152,7 +152,7 @@ pub(super) fn weak_tag(headers: &HeaderMap) -> Option<String> {
 }
 
 /// `head` without its [`weak_tag`], if it has one.
-pub(super) fn without_weak_tag(head: &SourceHead) -> Option<SourceHead> {
+pub(crate) fn without_weak_tag(head: &SourceHead) -> Option<SourceHead> {
     let (url, _) = head.authority.as_ref()?.split_once(TAG_MARK)?;
     Some(SourceHead {
         authority: (!url.is_empty()).then(|| url.to_owned()),
@@ -164,7 +164,7 @@ pub(super) fn without_weak_tag(head: &SourceHead) -> Option<SourceHead> {
 ///
 /// A date or a tag made from date and length is the same for many files. A unique tag belongs to no URL, so that stores
 /// and mirrors which give it can stand in for each other.
-pub(super) fn owner(validators: &Validators, start: &Url, end: &Url) -> Option<String> {
+pub(crate) fn owner(validators: &Validators, start: &Url, end: &Url) -> Option<String> {
     Some(resource(end)).filter(|end| !are_unique(validators) && *end != resource(start))
 }
 

@@ -3,8 +3,8 @@
 use dfnode_tracker::SourceFailure;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-use super::failure::final_;
 use super::header_role::HeaderRole;
+use crate::response::failure::final_;
 
 /// Maximum number of headers in a request. It is well below the capacity of a [`HeaderMap`].
 const MAX_HEADERS: usize = 10_000;
@@ -56,7 +56,7 @@ pub fn is_signed(authorization: &str, name: &str) -> bool {
 }
 
 /// Parses the caller's headers and drops those that callers cannot set.
-pub(super) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, SourceFailure> {
+pub(crate) fn of_caller(headers: &[(String, String)]) -> Result<HeaderMap, SourceFailure> {
     check_header_count(headers).map_err(final_)?;
     let is_authorization = |(name, _): &&(String, _)| name.eq_ignore_ascii_case("authorization");
     let signature = headers.iter().find(is_authorization);

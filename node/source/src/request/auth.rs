@@ -155,7 +155,7 @@ pub fn is_credentialed(url: &Url, headers: &[(String, String)]) -> bool {
     !secrets(url, headers, None).is_empty()
 }
 
-pub(super) fn has_user_info(url: &Url) -> bool {
+pub(crate) fn has_user_info(url: &Url) -> bool {
     !url.username().is_empty() || url.password().is_some()
 }
 

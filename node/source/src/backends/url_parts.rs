@@ -5,7 +5,7 @@ use percent_encoding::{
 };
 use url::Url;
 
-use super::auth::has_user_info;
+use crate::request::auth::has_user_info;
 
 /// All but the unreserved characters of RFC 3986, as the stores' signatures require.
 const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC

@@ -16,8 +16,8 @@ use url::Url;
 
 use self::file::OpenFile;
 use self::helper::HelperLink;
-use crate::failure::{final_, transient};
 use crate::ranged::Ranged;
+use crate::response::failure::{final_, transient};
 
 /// The scheme of files.
 pub const FILE_SCHEME: &str = "file";
@@ -29,9 +29,9 @@ static UNTRUSTED_THREADS: Semaphore = Semaphore::const_new(16);
 
 /// The way to a caller's file or helper. Clones share it.
 #[derive(Clone)]
-pub struct Supply(Arc<dyn Ranged>);
+pub struct CallerSource(Arc<dyn Ranged>);
 
-/// Whether other hosts may have what a [`Supply`] gives.
+/// Whether other hosts may have what a [`CallerSource`] gives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sharing {
     /// They may. The caller has just shown that it may read this version, if there is one.
@@ -40,7 +40,7 @@ pub enum Sharing {
     Unshared(String),
 }
 
-impl Supply {
+impl CallerSource {
     /// Checks that `descriptor` is a readable file. It is shared if it is the one at `url`, on one of `mounts`.
     ///
     /// # Errors
@@ -92,13 +92,13 @@ impl Supply {
     }
 }
 
-impl PartialEq for Supply {
+impl PartialEq for CallerSource {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl Eq for Supply {}
+impl Eq for CallerSource {}
 
 /// Runs `work` on one of `threads`, which stays taken until it returns.
 async fn blocking<T: Send + 'static>(

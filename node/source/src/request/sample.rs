@@ -6,16 +6,16 @@ use bytes::{Bytes, BytesMut};
 use dfnode_tracker::SourceFailure;
 use tokio::time::timeout;
 
-use super::failure::{final_, of_error, transient};
-use super::held::Held;
-use super::http::{ParsedResponse, RequestContext, range_header};
-use super::response::next_chunk;
+use crate::held::Held;
+use crate::http::{ParsedResponse, RequestContext, range_header};
+use crate::response::failure::{final_, of_error, transient};
+use crate::response::next_chunk;
 
 /// Maximum number of bytes skipped in a response that starts before the requested range.
 const MAX_SKIPPED_BYTES: u64 = 1024 * 1024;
 
 /// Reads exactly `range` of the resource.
-pub(super) async fn run(
+pub(crate) async fn run(
     context: &RequestContext<'_>,
     range: Range<u64>,
 ) -> Result<Bytes, SourceFailure> {

@@ -9,7 +9,7 @@ use dfnode_base::limits::Limiter;
 use dfnode_tracker::Extent;
 
 use super::Plan;
-use crate::control::{Advice, MAX_WEB_CONNECTIONS, Width};
+use crate::control::{Allowance, MAX_WEB_CONNECTIONS, Width};
 use crate::is_web;
 use crate::pack::is_in_store;
 
@@ -51,7 +51,7 @@ pub(super) fn bytes_in(rate: u64, time: Duration) -> u64 {
 }
 
 /// What a read may request at the moment.
-pub(super) struct Shape {
+pub(super) struct ReadLimits {
     pub(super) width: Width,
     /// The rate of one response, or zero.
     pub(super) rate: u64,
@@ -68,7 +68,7 @@ pub(super) struct Shape {
     pub(super) is_cold: bool,
 }
 
-impl Shape {
+impl ReadLimits {
     pub(super) const fn is_wide(&self) -> bool {
         matches!(self.width, Width::Growing(_) | Width::Settled(_))
     }
@@ -96,7 +96,7 @@ impl Plan<'_> {
             || !is_in_store(url) && self.request.read_ahead_limit().is_none()
     }
 
-    fn is_store(&self, advice: &Advice) -> bool {
+    fn is_store(&self, advice: &Allowance) -> bool {
         advice.is_store || !is_web(&self.request.what.url)
     }
 
@@ -105,7 +105,7 @@ impl Plan<'_> {
         self.range.end - self.range.start <= MAX_UNTRIED_BYTES
     }
 
-    pub(super) fn shape(&self) -> Shape {
+    pub(super) fn shape(&self) -> ReadLimits {
         let advice = self.share.advice(self.open_parts());
         let rest = self.range.end - self.delivered;
         let room = advice.room.min(self.useful_room(&advice));
@@ -116,7 +116,7 @@ impl Plan<'_> {
             || room < 2 * SHORT_PART_BYTES
             || is_held_back && !self.has_widened
             || is_untried && (self.is_short() || self.short_requests >= MAX_TRIAL_REQUESTS);
-        let mut shape = Shape {
+        let mut shape = ReadLimits {
             width: if is_narrow { Width::One } else { advice.width },
             rate: advice.single_rate,
             room,
@@ -146,7 +146,7 @@ impl Plan<'_> {
     }
 
     /// The memory beyond which the read would get no faster.
-    fn useful_room(&self, advice: &Advice) -> u64 {
+    fn useful_room(&self, advice: &Allowance) -> u64 {
         if !self.is_store(advice) {
             // Long parts need a long window.
             return bytes_in(self.load.rate, LONG_TIME).max(2 * LEAST_WINDOW_BYTES);
@@ -160,7 +160,7 @@ impl Plan<'_> {
         useful.min(for_receiver).max(LEAST_WINDOW_BYTES)
     }
 
-    fn part_bytes(&self, shape: &Shape, advice: &Advice) -> u64 {
+    fn part_bytes(&self, shape: &ReadLimits, advice: &Allowance) -> u64 {
         let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
         let for_latency = within(advice.latency * PART_LATENCIES);
         if shape.is_wide() && !shape.is_store {
@@ -180,7 +180,7 @@ impl Plan<'_> {
     }
 
     /// The length of a part at a server that may count requests. It is at least `for_latency`.
-    fn share_of_connection(&self, shape: &Shape, for_latency: u64) -> u64 {
+    fn share_of_connection(&self, shape: &ReadLimits, for_latency: u64) -> u64 {
         let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
         let reached = self.delivered + self.bytes_up_to(|it| it.received);
         let missing = self.range.end.saturating_sub(reached);

@@ -13,9 +13,9 @@ use dfnode_tracker::{SourceFailure, VersionId};
 use parking_lot::Mutex;
 use url::Url;
 
-use super::open_response::OpenResponse;
-use super::request::ReadRequest;
-use super::send::Target;
+use super::ReadRequest;
+use super::send::RequestTarget;
+use crate::response::reuse::OpenResponse;
 
 /// Maximum number of resources with hints.
 const MAX_RESOURCES: usize = 1024;
@@ -30,7 +30,7 @@ const MAX_STORE_RANGE_FAILURES: u32 = MAX_FAILURES - 1;
 
 /// How to read a resource, ordered from the cheapest for the server to the most compatible.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Strategy {
+pub(crate) enum Strategy {
     /// Range requests with a precondition.
     #[default]
     Conditional,
@@ -45,20 +45,20 @@ pub(super) enum Strategy {
 
 /// Identifies equivalent requests by URL, headers, credential and trust roots. It is a hash because these may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key([u8; 32]);
+pub(crate) struct Key([u8; 32]);
 
 impl Key {
-    pub(super) fn of(request: &ReadRequest) -> Self {
+    pub(crate) fn of(request: &ReadRequest) -> Self {
         Self::at(&request.what.url, request)
     }
 
     /// The key of what belongs to one download of the resource.
-    pub(super) fn of_download(self, id: &[u8; 32]) -> Self {
+    pub(crate) fn of_download(self, id: &[u8; 32]) -> Self {
         Self(*blake3::keyed_hash(&self.0, id).as_bytes())
     }
 
     /// The key of the same caller's request for `url`.
-    pub(super) fn at(url: &Url, request: &ReadRequest) -> Self {
+    pub(crate) fn at(url: &Url, request: &ReadRequest) -> Self {
         let mut hasher = blake3::Hasher::new();
         let mut add = |field: &[u8]| {
             hasher.update(&(field.len() as u64).to_le_bytes());
@@ -78,28 +78,28 @@ impl Key {
 
 /// Where a hub keeps a large file.
 #[derive(Debug, Default)]
-pub(super) enum Location {
+pub(crate) enum Location {
     #[default]
     Unknown,
     /// The redirect of a HEAD.
-    At(Box<Target>),
+    At(Box<RequestTarget>),
     /// A HEAD gets no redirect that serves a GET.
     Useless,
 }
 
 /// A bounded cache of hints per resource.
 #[derive(Debug, Default)]
-pub(super) struct Hints(Mutex<BTreeMap<Key, Known>>);
+pub(crate) struct Hints(Mutex<BTreeMap<Key, ResourceHint>>);
 
 #[derive(Debug)]
-struct Known {
+struct ResourceHint {
     since: Now,
     strategy: Strategy,
     range_failures: u32,
     /// The version that this host last received.
     given: Option<VersionId>,
     /// The redirect target that served that version.
-    redirect: Option<Target>,
+    redirect: Option<RequestTarget>,
     open: Option<Arc<OpenResponse>>,
     /// The status with which the source has asked for a pause, and the end of that.
     pause: Option<(u16, Now)>,
@@ -111,17 +111,17 @@ struct Known {
 
 impl Hints {
     /// Returns the strategy for reading a resource.
-    pub(super) fn strategy(&self, key: Key) -> Strategy {
+    pub(crate) fn strategy(&self, key: Key) -> Strategy {
         self.look(key, |known| known.strategy).unwrap_or_default()
     }
 
     /// Falls back to `strategy`, unless a simpler strategy is already in use.
-    pub(super) fn fall_back(&self, key: Key, strategy: Strategy) {
+    pub(crate) fn fall_back(&self, key: Key, strategy: Strategy) {
         self.change(key, |known| known.strategy = known.strategy.max(strategy));
     }
 
     /// Records a transient failure of a range request. Returns whether to fall back to a plain GET.
-    pub(super) fn record_range_failure(&self, key: Key, is_store: bool) -> bool {
+    pub(crate) fn record_range_failure(&self, key: Key, is_store: bool) -> bool {
         let most = if is_store {
             MAX_STORE_RANGE_FAILURES
         } else {
@@ -134,7 +134,12 @@ impl Hints {
     }
 
     /// Records that this host received a version, and from which redirect target.
-    pub(super) fn record_version(&self, key: Key, version: VersionId, redirect: Option<Target>) {
+    pub(crate) fn record_version(
+        &self,
+        key: Key,
+        version: VersionId,
+        redirect: Option<RequestTarget>,
+    ) {
         self.change(key, |known| {
             (known.given, known.redirect) = (Some(version), redirect);
             (known.range_failures, known.has_failed) = (0, false);
@@ -142,14 +147,14 @@ impl Hints {
     }
 
     /// Whether this is the version that this host last received.
-    pub(super) fn has_seen(&self, key: Key, version: VersionId) -> bool {
+    pub(crate) fn has_seen(&self, key: Key, version: VersionId) -> bool {
         self.look(key, |known| known.given == Some(version))
             .unwrap_or_default()
     }
 
     /// Returns the redirect target that served `version`.
-    pub(super) fn redirect(&self, key: Key, version: VersionId) -> Option<Target> {
-        let is_it = |known: &Known| {
+    pub(crate) fn redirect(&self, key: Key, version: VersionId) -> Option<RequestTarget> {
+        let is_it = |known: &ResourceHint| {
             known
                 .redirect
                 .clone()
@@ -159,18 +164,18 @@ impl Hints {
     }
 
     /// Keeps a first response for the reads that follow.
-    pub(super) fn keep_open(&self, key: Key, response: Arc<OpenResponse>) {
+    pub(crate) fn keep_open(&self, key: Key, response: Arc<OpenResponse>) {
         self.change(key, |known| known.open = Some(response));
     }
 
     /// Returns the first response of `version`, which may be closed.
-    pub(super) fn open_response(&self, key: Key, version: VersionId) -> Option<Arc<OpenResponse>> {
+    pub(crate) fn open_response(&self, key: Key, version: VersionId) -> Option<Arc<OpenResponse>> {
         let open = self.look(key, |known| known.open.clone())?;
         open.filter(|it| it.version == version)
     }
 
     /// Records the pause that `failure` asks for.
-    pub(super) fn pause(&self, key: Key, failure: &SourceFailure) {
+    pub(crate) fn pause(&self, key: Key, failure: &SourceFailure) {
         if let SourceFailure::Busy {
             status,
             retry_after_ms,
@@ -182,7 +187,7 @@ impl Hints {
     }
 
     /// Fails with the rest of a pause.
-    pub(super) fn check_pause(&self, key: Key) -> Result<(), SourceFailure> {
+    pub(crate) fn check_pause(&self, key: Key) -> Result<(), SourceFailure> {
         let Some((status, end)) = self.look(key, |known| known.pause).flatten() else {
             return Ok(());
         };
@@ -196,33 +201,33 @@ impl Hints {
     }
 
     /// Returns the place for the location of a hub's file.
-    pub(super) fn location(&self, key: Key) -> Arc<tokio::sync::Mutex<Location>> {
+    pub(crate) fn location(&self, key: Key) -> Arc<tokio::sync::Mutex<Location>> {
         self.change(key, |known| Arc::clone(&known.location))
     }
 
     /// Forgets the redirect target.
-    pub(super) fn forget_redirect(&self, key: Key) {
+    pub(crate) fn forget_redirect(&self, key: Key) {
         self.change(key, |known| known.redirect = None);
     }
 
     /// Records the outcome of a plain GET.
-    pub(super) fn note_plain(&self, key: Key, has_failed: bool) {
+    pub(crate) fn note_plain(&self, key: Key, has_failed: bool) {
         self.change(key, |known| known.has_failed = has_failed);
     }
 
     /// Whether the last plain GET failed.
-    pub(super) fn has_failed(&self, key: Key) -> bool {
+    pub(crate) fn has_failed(&self, key: Key) -> bool {
         self.look(key, |known| known.has_failed).unwrap_or_default()
     }
 
-    fn look<T>(&self, key: Key, look: impl FnOnce(&Known) -> T) -> Option<T> {
+    fn look<T>(&self, key: Key, look: impl FnOnce(&ResourceHint) -> T) -> Option<T> {
         let known = self.0.lock();
         known.get(&key).filter(|known| !known.is_old()).map(look)
     }
 
-    fn change<T>(&self, key: Key, change: impl FnOnce(&mut Known) -> T) -> T {
+    fn change<T>(&self, key: Key, change: impl FnOnce(&mut ResourceHint) -> T) -> T {
         let mut all = self.0.lock();
-        if all.get(&key).is_some_and(Known::is_old) {
+        if all.get(&key).is_some_and(ResourceHint::is_old) {
             all.remove(&key);
         }
         if !all.contains_key(&key) && all.len() >= MAX_RESOURCES {
@@ -231,11 +236,11 @@ impl Hints {
                 all.remove(oldest);
             }
         }
-        change(all.entry(key).or_insert_with(Known::new))
+        change(all.entry(key).or_insert_with(ResourceHint::new))
     }
 }
 
-impl Known {
+impl ResourceHint {
     fn new() -> Self {
         Self {
             since: Clock::now(),

@@ -38,13 +38,13 @@ pub(crate) struct OpenResponse {
 }
 
 enum State {
-    Idle(Unread),
+    Idle(UnreadBody),
     Lent { to: u64 },
     Closed,
 }
 
 /// The response from the offset `at` on.
-struct Unread {
+struct UnreadBody {
     at: u64,
     chunk: Bytes,
     body: Body,
@@ -69,7 +69,7 @@ impl OpenResponse {
             first_piece_end: meta.layout.range_of_run(&first_piece).end,
             end,
             length: meta.layout.length()?,
-            state: Mutex::new(State::Idle(Unread {
+            state: Mutex::new(State::Idle(UnreadBody {
                 at: 0,
                 chunk: Bytes::new(),
                 body: std::mem::take(body),
@@ -94,11 +94,11 @@ impl OpenResponse {
                     State::Idle(unread) if unread.at == from => {
                         let (of, unread) = (Arc::clone(self), Some(unread));
                         self.changed.notify_waiters();
-                        return Some((Loan { of, unread, to }.boxed_unsync(), to - from));
+                        return Some((BorrowedBody { of, unread, to }.boxed_unsync(), to - from));
                     }
                     other @ (State::Idle(_) | State::Lent { .. } | State::Closed) => *state = other,
                 }
-                let (State::Idle(Unread { at, .. }) | State::Lent { to: at }) = *state else {
+                let (State::Idle(UnreadBody { at, .. }) | State::Lent { to: at }) = *state else {
                     return None;
                 };
                 if !(at..=at.max(self.first_piece_end)).contains(&from) {
@@ -143,7 +143,7 @@ impl OpenResponse {
         self.changed.notify_waiters();
     }
 
-    fn take_back(self: &Arc<Self>, unread: Unread) {
+    fn take_back(self: &Arc<Self>, unread: UnreadBody) {
         let (mut state, offset) = (self.state.lock(), unread.at);
         if offset == self.end || matches!(*state, State::Closed) {
             drop(state);
@@ -170,13 +170,13 @@ impl fmt::Debug for OpenResponse {
 }
 
 /// The response up to the offset `to`. If this is dropped earlier, the response is closed.
-struct Loan {
+struct BorrowedBody {
     of: Arc<OpenResponse>,
-    unread: Option<Unread>,
+    unread: Option<UnreadBody>,
     to: u64,
 }
 
-impl hyper::body::Body for Loan {
+impl hyper::body::Body for BorrowedBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -185,7 +185,7 @@ impl hyper::body::Body for Loan {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Self { of, unread, to } = self.get_mut();
-        let Some(Unread { at, chunk, body }) = unread else {
+        let Some(UnreadBody { at, chunk, body }) = unread else {
             return Poll::Ready(None);
         };
         while chunk.is_empty() {
@@ -209,7 +209,7 @@ impl hyper::body::Body for Loan {
     }
 }
 
-impl Drop for Loan {
+impl Drop for BorrowedBody {
     fn drop(&mut self) {
         if self.unread.is_some() {
             self.of.close();

@@ -5,9 +5,9 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, ETAG, HeaderMap, HeaderVal
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
-use crate::head::{ContentRange, number, text};
 use crate::listing::Entry;
-use crate::requester::Requester;
+use crate::request::requester::Requester;
+use crate::response::head::{ContentRange, number, text};
 
 /// What the head of a response says about a file.
 #[derive(Debug, Clone, Serialize, Deserialize)]

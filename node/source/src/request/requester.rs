@@ -13,12 +13,12 @@ use url::Url;
 
 use crate::ReadRequest;
 use crate::backend::Backend;
-use crate::failure::{final_, of_error, of_status, transient};
 use crate::http::{Endpoint, HttpReader};
 use crate::hubs::{Grants, Listings, Lookups};
 use crate::redact::host_of;
+use crate::request::send::FinalResponse;
+use crate::response::failure::{final_, of_error, of_status, transient};
 use crate::response::next_chunk;
-use crate::send::FinalResponse;
 
 /// The limit on one page of a listing, as the source sends it.
 pub(crate) const MAX_PAGE_BYTES: usize = 32 * 1024 * 1024;

@@ -11,10 +11,10 @@ use dfnode_tracker::{Extent, Meta, SourceFailure};
 use tokio::time::sleep;
 use url::Url;
 
-use super::events::{Confirmed, HeadAt, SourceEvent};
 use super::failure::transient;
-use super::spare::Attempt;
-use super::{ReadRequest, Source};
+use super::hedge::Attempt;
+use crate::events::{Confirmed, HeadAt, SourceEvent};
+use crate::{ReadRequest, Source};
 
 /// What happens next in a [`ResumableRead`].
 #[derive(Debug)]
@@ -96,7 +96,7 @@ impl ResumableRead {
             let event = match self.next_event().await {
                 Ok(event) => event,
                 Err(_) if self.is_done() => return Ok(ReadStep::End(None)),
-                Err(failure) if self.add_spare() => {
+                Err(failure) if self.add_hedge() => {
                     let starts_over = false;
                     return Ok(ReadStep::Retrying {
                         failure,
@@ -151,14 +151,14 @@ impl ResumableRead {
     }
 
     /// Asks for the rest of a stalled response. Returns `false` if that cannot help.
-    fn add_spare(&mut self) -> bool {
+    fn add_hedge(&mut self) -> bool {
         let can_resume = self.meta.as_ref().is_some_and(|meta| !meta.single);
         if can_resume
             && let Some(rest) = self.request_for_rest()
             && let Some(attempt) = &mut self.response
             && self.resume.retry(false).is_some()
         {
-            attempt.add_spare(self.source.clone(), rest);
+            attempt.add_hedge(self.source.clone(), rest);
             return true;
         }
         false

@@ -6,8 +6,8 @@ use dfnode_tracker::SourceFailure;
 use url::Url;
 
 use super::hub::Hub;
-use crate::failure::final_;
-use crate::url_parts::{self, decode, encode_path, is_name, with_query};
+use crate::backends::url_parts::{self, decode, encode_path, is_name, with_query};
+use crate::response::failure::final_;
 
 const KINDS: [&str; 3] = ["models", "datasets", "spaces"];
 /// Stands for the missing owner in a URL that may have a path. No owner's name begins with a hyphen.
@@ -19,7 +19,7 @@ const MAX_NAME_BYTES: usize = 255;
 
 /// A path in a revision of a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct HubPath {
     /// The kind of hub.
     pub hub: Hub,
     /// The hub's URL, without a final `/`.
@@ -34,7 +34,7 @@ pub struct Place {
     pub path: String,
 }
 
-impl Place {
+impl HubPath {
     /// Parses a caller's URL. Returns `None` if it is not a hub's.
     pub fn of(url: &Url) -> Option<Result<Self, String>> {
         Some(Self::parse(Hub::of(url)?, url))
@@ -280,7 +280,7 @@ mod tests {
             ("hf://o/r@refs/pr/a", ("refs", "pr/a")),
             ("hf://o/r/a@refs/pr/1", ("main", "a@refs/pr/1")),
         ] {
-            let place = Place::of(&url.parse().unwrap()).unwrap().unwrap();
+            let place = HubPath::of(&url.parse().unwrap()).unwrap().unwrap();
             assert_eq!((&*place.revision, &*place.path), expected, "{url}");
         }
     }

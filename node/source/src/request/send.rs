@@ -13,14 +13,14 @@ use tokio::time::{sleep, timeout};
 use url::Url;
 
 use super::auth::has_user_info;
-use super::client::Client;
-use super::failure::{final_, transient};
-use super::reasons::Recipient;
-use super::redact::host_of;
-use super::response::{Response, read_text};
-use super::sign::Signer;
 use super::timeouts::Patience;
-use super::url_parts::is_web;
+use crate::backends::url_parts::is_web;
+use crate::client::Client;
+use crate::redact::host_of;
+use crate::response::failure::{final_, transient};
+use crate::response::refusal_reasons::Recipient;
+use crate::response::{Response, read_text};
+use crate::sign::Signer;
 
 /// The limit on the body of an error.
 const MAX_ERROR_BYTES: usize = 64 * 1024;
@@ -29,41 +29,41 @@ const ERROR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A URL and the headers that may be sent to it.
 #[derive(Debug, Clone)]
-pub(super) struct Target {
-    pub(super) url: Url,
-    pub(super) headers: HeaderMap,
+pub(crate) struct RequestTarget {
+    pub(crate) url: Url,
+    pub(crate) headers: HeaderMap,
     /// Whether the way here led through another origin, so that the credential is not sent.
-    pub(super) has_left_origin: bool,
+    pub(crate) has_left_origin: bool,
 }
 
 /// The response at the end of a redirect chain, and its host.
-pub(super) struct FinalResponse {
-    pub(super) response: Response,
-    pub(super) host: String,
+pub(crate) struct FinalResponse {
+    pub(crate) response: Response,
+    pub(crate) host: String,
     /// The final redirect target, if there was a redirect.
-    pub(super) redirect: Option<Target>,
-    pub(super) hops: Vec<Hop>,
+    pub(crate) redirect: Option<RequestTarget>,
+    pub(crate) hops: Vec<Hop>,
 }
 
 /// A redirect that was followed.
-pub(super) struct Hop {
+pub(crate) struct Hop {
     /// The headers of the redirect itself.
-    pub(super) headers: HeaderMap,
-    pub(super) to: Url,
+    pub(crate) headers: HeaderMap,
+    pub(crate) to: Url,
 }
 
 /// Sends a request with `extra` headers, following redirects.
 #[dfnode_base::compiled_once]
-pub(super) async fn send(
+pub(crate) async fn send(
     client: &Client,
     patience: Patience,
     method: Method,
-    start: &Target,
+    start: &RequestTarget,
     extra: &HeaderMap,
     signer: Signer<'_>,
     recipient: Recipient<'_>,
 ) -> Result<FinalResponse, SourceFailure> {
-    let Target {
+    let RequestTarget {
         url,
         headers,
         has_left_origin,
@@ -100,7 +100,7 @@ pub(super) async fn send(
             chain.follow(response.status(), response.headers())
         };
         if !followed.map_err(|error| final_(format!("{host} {error}")))? {
-            let redirect = (!hops.is_empty()).then(|| Target {
+            let redirect = (!hops.is_empty()).then(|| RequestTarget {
                 url: chain.url().clone(),
                 headers: chain.headers(),
                 has_left_origin: has_left_origin || chain.has_left_origin(),

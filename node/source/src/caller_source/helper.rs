@@ -20,8 +20,8 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::failure::{SourceFuture, final_, transient};
 use crate::ranged::{Description, MAX_CHUNK_BYTES, Ranged};
+use crate::response::failure::{SourceFuture, final_, transient};
 
 /// How long a helper may take for one question.
 pub const TIME_LIMIT: Duration = Duration::from_mins(2);

@@ -16,12 +16,12 @@ use serde_json::Value;
 use tokio::time::Instant;
 use url::Url;
 
-use crate::auth::Auth;
 use crate::backends::amazon::named_region;
-use crate::hubs::Place;
+use crate::backends::url_parts::decode;
+use crate::backends::xml;
+use crate::hubs::HubPath;
 use crate::request::ReadRequest;
-use crate::url_parts::decode;
-use crate::xml;
+use crate::request::auth::Auth;
 
 /// The limit on remembered texts.
 const MAX_REASONS: usize = 1024;
@@ -41,7 +41,7 @@ impl Topic {
     pub(crate) fn failure(request: &ReadRequest, status: u16) -> Self {
         let url = &request.what.url;
         // A hub's file is read by its commit, while the caller knows its branch.
-        let is_exact = status == 404 || Place::of(url).is_none();
+        let is_exact = status == 404 || HubPath::of(url).is_none();
         let query: Vec<_> = url
             .query_pairs()
             .filter(|(name, _)| is_exact || name == "endpoint")
@@ -69,15 +69,15 @@ impl Topic {
 
 /// The latest texts, the oldest first.
 #[derive(Default)]
-pub(crate) struct Reasons(Mutex<VecDeque<(Topic, Instant, String)>>);
+pub(crate) struct RefusalReasons(Mutex<VecDeque<(Topic, Instant, String)>>);
 
-impl std::fmt::Debug for Reasons {
+impl std::fmt::Debug for RefusalReasons {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Reasons(…)")
     }
 }
 
-impl Reasons {
+impl RefusalReasons {
     /// Replaces the text about `topic`.
     fn note(&self, topic: Topic, text: Option<String>) {
         let mut all = self.0.lock();
@@ -99,7 +99,7 @@ impl Reasons {
 #[derive(Clone, Copy)]
 pub(crate) struct Recipient<'a> {
     pub(crate) request: &'a ReadRequest,
-    pub(crate) reasons: &'a Reasons,
+    pub(crate) reasons: &'a RefusalReasons,
 }
 
 impl Recipient<'_> {
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn the_oldest_reason_makes_room() {
-        let (reasons, topic) = (Reasons::default(), |it: usize| {
+        let (reasons, topic) = (RefusalReasons::default(), |it: usize| {
             Topic(blake3::hash(&it.to_le_bytes()))
         });
         for number in 0..=MAX_REASONS {

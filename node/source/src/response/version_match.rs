@@ -7,12 +7,12 @@ use dfnode_tracker::{Digest, Meta, SourceHead};
 use hyper::StatusCode;
 
 use super::body::Window;
-use super::held::Held;
 use super::validators::without_weak_tag;
+use crate::held::Held;
 
 /// How a response matches the requested range and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fit {
+pub(crate) enum VersionMatch {
     /// The window selects at least one byte of the version, from the start of the range.
     Good(Window),
     /// The response has another version.
@@ -22,12 +22,12 @@ pub(super) enum Fit {
 }
 
 /// Classifies a response. If the request was conditional, a response without any validator counts as a match.
-pub(super) fn fit(
+pub(crate) fn fit(
     meta: &Meta,
     range: &Range<u64>,
     (status, bytes, head): (StatusCode, Held, &SourceHead),
     is_conditional: bool,
-) -> Fit {
+) -> VersionMatch {
     // An older release leaves the weak tag out of the version that it names.
     let untagged = without_weak_tag(head).filter(|head| meta.is_from_url_of(head));
     let head = untagged.as_ref().unwrap_or(head);
@@ -39,21 +39,27 @@ pub(super) fn fit(
             .unwrap_or_else(|| is_checked || !meta.validators.are_strong());
     let can_resume = meta.ranges && !meta.single;
     match bytes {
-        _ if status == StatusCode::PRECONDITION_FAILED => Fit::Other,
-        Held::Nothing if head.length.is_some() && head.length != meta.layout.length() => Fit::Other,
-        Held::Nothing | Held::Unclear => Fit::Useless,
-        Held::Empty => Fit::Other,
-        Held::Whole { .. } | Held::Part { .. } if !is_it => Fit::Other,
+        _ if status == StatusCode::PRECONDITION_FAILED => VersionMatch::Other,
+        Held::Nothing if head.length.is_some() && head.length != meta.layout.length() => {
+            VersionMatch::Other
+        }
+        Held::Nothing | Held::Unclear => VersionMatch::Useless,
+        Held::Empty => VersionMatch::Other,
+        Held::Whole { .. } | Held::Part { .. } if !is_it => VersionMatch::Other,
         // Without a length, the body could be either the file or a compressed form of it.
-        Held::Whole { length: None } if validators_agree(meta, head) != Some(true) => Fit::Useless,
-        Held::Whole { length } => Fit::Good(Window {
+        Held::Whole { length: None } if validators_agree(meta, head) != Some(true) => {
+            VersionMatch::Useless
+        }
+        Held::Whole { length } => VersionMatch::Good(Window {
             skip: range.start,
             take: Some(range.end - range.start),
             body_bytes: length,
             can_resume: false,
         }),
-        Held::Part { first, last, .. } if first > range.start || last < range.start => Fit::Useless,
-        Held::Part { first, last, .. } => Fit::Good(Window {
+        Held::Part { first, last, .. } if first > range.start || last < range.start => {
+            VersionMatch::Useless
+        }
+        Held::Part { first, last, .. } => VersionMatch::Good(Window {
             skip: range.start - first,
             take: Some((last + 1).min(range.end) - range.start),
             body_bytes: Some(last + 1 - first),
@@ -82,7 +88,7 @@ fn is_same(meta: &Meta, head: &SourceHead) -> bool {
 }
 
 /// Whether a response's own headers prove that it has the version. Used when the condition failed or was ignored.
-pub(super) fn is_proven_same(meta: &Meta, head: &SourceHead) -> bool {
+pub(crate) fn is_proven_same(meta: &Meta, head: &SourceHead) -> bool {
     // A version without an identifier can never be matched.
     !meta.single
         && is_same(meta, head)
@@ -103,15 +109,15 @@ fn validators_agree(meta: &Meta, head: &SourceHead) -> Option<bool> {
 
 /// Heads of responses that had a different version than requested.
 #[derive(Debug, Default)]
-pub(super) struct Mismatches(Vec<SourceHead>);
+pub(crate) struct Mismatches(Vec<SourceHead>);
 
 impl Mismatches {
-    pub(super) fn add(&mut self, head: SourceHead) {
+    pub(crate) fn add(&mut self, head: SourceHead) {
         self.0.push(head);
     }
 
     /// Whether the source serves several versions at once, such as one per backend. If not, the content changed.
-    pub(super) fn contradict(&self, meta: &Meta) -> bool {
+    pub(crate) fn contradict(&self, meta: &Meta) -> bool {
         let known = &meta.validators;
         let of_same_file = |head: &SourceHead| {
             let told = &head.validators;

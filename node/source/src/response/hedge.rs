@@ -12,25 +12,25 @@ use tokio::select;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use super::events::SourceEvent;
-use super::{Gate, ReadRequest, Source, SourceRead, Urgency, endpoint_of, is_web};
+use crate::events::SourceEvent;
+use crate::{Gate, ReadRequest, Source, SourceRead, Urgency, endpoint_of, is_web};
 
-/// The pause after a spare request has failed, unless the source asks for a longer one.
+/// The pause after a hedged request request has failed, unless the source asks for a longer one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// A server answers others if it has sent a byte since this long before a request.
 const RECENTLY: Duration = Duration::from_secs(1);
 
-/// A read that reports its stalls, and that a spare request may replace.
+/// A read that reports its stalls, and that a hedged request request may replace.
 pub(crate) struct Attempt {
     pub(crate) read: SourceRead,
     stalls: mpsc::Receiver<SourceFailure>,
     /// The lock only makes the read `Sync`.
-    spare: parking_lot::Mutex<Option<Spare>>,
+    hedge: parking_lot::Mutex<Option<HedgedRequest>>,
 }
 
 /// A further attempt, until it has bytes or a definite failure. Returns its first event too.
-type Spare = BoxFuture<'static, (Attempt, Option<SourceEvent>)>;
+type HedgedRequest = BoxFuture<'static, (Attempt, Option<SourceEvent>)>;
 
 impl std::fmt::Debug for Attempt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -47,9 +47,9 @@ impl Attempt {
             Extent::Probe => request.what.content.is_some(),
             Extent::Validate { .. } => false,
         };
-        let spare = is_stored.then(|| Self::second(source.clone(), request.clone()).boxed());
+        let hedge = is_stored.then(|| Self::second(source.clone(), request.clone()).boxed());
         let mut attempt = Self::alone(source, request);
-        *attempt.spare.get_mut() = spare;
+        *attempt.hedge.get_mut() = hedge;
         attempt
     }
 
@@ -93,18 +93,18 @@ impl Attempt {
         Self {
             read: source.spawn(request, Some(sender)),
             stalls,
-            spare: parking_lot::Mutex::default(),
+            hedge: parking_lot::Mutex::default(),
         }
     }
 
     /// Sends the request for the `rest`, until that gets a definite answer or the first response goes on.
-    pub(crate) fn add_spare(&mut self, source: Source, rest: ReadRequest) {
+    pub(crate) fn add_hedge(&mut self, source: Source, rest: ReadRequest) {
         let can_renew = rest.can_log_in || !is_web(&rest.what.url);
         let asking = async move {
             let mut failures = 0;
             loop {
-                let mut spare = Self::alone(&source, rest.clone());
-                let pause = match spare.read.next().await {
+                let mut hedge = Self::alone(&source, rest.clone());
+                let pause = match hedge.read.next().await {
                     Some(SourceEvent::End(Err(SourceFailure::Transient { .. }))) => Duration::ZERO,
                     Some(SourceEvent::End(Err(SourceFailure::Busy { retry_after_ms, .. }))) => {
                         Duration::from_millis(retry_after_ms)
@@ -114,18 +114,18 @@ impl Attempt {
                         return std::future::pending().await;
                     }
                     head @ Some(SourceEvent::Head(_)) => {
-                        if spare.read.delivers().await {
-                            return (spare, head);
+                        if hedge.read.delivers().await {
+                            return (hedge, head);
                         }
                         Duration::ZERO
                     }
-                    event => return (spare, event),
+                    event => return (hedge, event),
                 };
                 sleep(pause.max(BACKOFF.delay(failures))).await;
                 failures += 1;
             }
         };
-        *self.spare.get_mut() = Some(asking.boxed());
+        *self.hedge.get_mut() = Some(asking.boxed());
     }
 
     /// The next event of whichever response has one first. The other response ends.
@@ -140,14 +140,14 @@ impl Attempt {
             biased;
             event = self.read.next() => {
                 if !matches!(event, Some(SourceEvent::Head(_))) {
-                    *self.spare.get_mut() = None;
+                    *self.hedge.get_mut() = None;
                 }
                 drop(self.stalls.try_recv());
                 Ok(event)
             }
             Some(stall) = self.stalls.recv() => Err(stall),
-            Some((spare, event)) = OptionFuture::from(self.spare.get_mut().as_mut()) => {
-                *self = spare;
+            Some((hedge, event)) = OptionFuture::from(self.hedge.get_mut().as_mut()) => {
+                *self = hedge;
                 Ok(event)
             }
         }
