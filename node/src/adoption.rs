@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dfnode_api::get::{Fetch, Role};
-use dfnode_store::outside::{Matched, Whole};
+use dfnode_store::outside::{DigestedFile, MatchedFile};
 use dfnode_tracker::{Meta, TaskId};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -56,7 +56,7 @@ pub(crate) struct Adoption {
 /// What shows that a file is right.
 pub(crate) enum Proof {
     /// The source's digest of this version.
-    Source(Meta, Whole),
+    Source(Meta, DigestedFile),
     /// The block digests of an earlier download.
-    Earlier(Matched),
+    Earlier(MatchedFile),
 }

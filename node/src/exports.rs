@@ -128,8 +128,8 @@ pub mod store {
     };
     #[doc(hidden)]
     pub use dfnode_store::{
-        Against, DEFAULT_SHARE_SPACE, Handover, Located, Location, Portion, Space, UnsavedHold,
-        version_id,
+        ClientWriteGuard, DEFAULT_SHARE_SPACE, Located, Location, Portion, ProtectedFrom, Space,
+        UnsavedHold, version_id,
     };
 }
 

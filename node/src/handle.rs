@@ -17,7 +17,7 @@ use dfnode_source::hubs::{File, HubPath, Question};
 use dfnode_source::is_web;
 use dfnode_source::pack::is_in_store;
 use dfnode_store::notes::{Found, Note, Reach};
-use dfnode_store::{Returns, SpaceWatch, SpaceWatches, Store};
+use dfnode_store::{CacheRetries, SpaceWatch, SpaceWatches, Store};
 use dfnode_tracker::{SourceFailure, TaskId};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -350,7 +350,7 @@ impl Handle {
 
     /// Watches for free space on behalf of a download that bypasses the full cache. Pass its `task` if known.
     pub fn watch_space(&self, task: Option<TaskId>) -> SpaceWatch {
-        self.space_watches.watch(task, Returns::default())
+        self.space_watches.watch(task, CacheRetries::default())
     }
 
     /// Another name of [`Self::watch_space`].

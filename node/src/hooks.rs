@@ -18,10 +18,10 @@ use dfnode_gossip::{Member, PeerId};
 pub use dfnode_http::{Incident, Incidents, Occurrences};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
-pub use dfnode_store::holds::{Hold, HoldError, HoldKind, Keeping, UNCLAIMED};
+pub use dfnode_store::holds::{Hold, HoldError, HoldKind, HoldLocation, UNCLAIMED};
 use dfnode_store::notes::Note;
-use dfnode_store::notes::book::Book;
-pub use dfnode_store::notes::book::JobNote;
+pub use dfnode_store::notes::store::JobNote;
+use dfnode_store::notes::store::NoteStore;
 use dfnode_tracker::{Detour, Digest, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
@@ -140,7 +140,7 @@ impl<'a> Hooks<'a> {
     ///
     /// # Errors
     /// If one is incomplete, or the disk is full or fails.
-    pub async fn secure(self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
+    pub async fn secure(self, tasks: &[TaskId], how: HoldLocation) -> Result<(), HoldError> {
         Box::pin(self.running_store()?.secure(tasks, how)).await
     }
 
@@ -282,7 +282,7 @@ impl<'a> Hooks<'a> {
     }
 
     /// The notes on this host.
-    pub fn notes(self) -> &'a Arc<Book> {
+    pub fn notes(self) -> &'a Arc<NoteStore> {
         &self.0.ops.notes
     }
 

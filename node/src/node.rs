@@ -17,7 +17,7 @@ use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
 use dfnode_source::parent::ParentConfig;
-use dfnode_store::notes::book::Book;
+use dfnode_store::notes::store::NoteStore;
 use dfnode_store::{Opened, Store, StoreEvent, StoredTasks, clear, remove_oldest_file};
 use dfnode_tracker::LocalTracker;
 use dfnode_transport::compression::Compression;
@@ -205,7 +205,7 @@ impl Node {
             range_readers: crate::sparse::RangeReaders::default(),
             silent: ops::SilentMembers::default(),
             packs: Packs::new((!config.labels.leech).then(|| context.limits.upload.clone())),
-            notes: Arc::new(Book::new(
+            notes: Arc::new(NoteStore::new(
                 &config.data,
                 context.removals.url_keys.clone(),
                 context.metrics.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_api::get::WaitReasonCell;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Started, WaitReason};
-use dfnode_node::store::{Against, UnsavedHold, version_id};
+use dfnode_node::store::{ProtectedFrom, UnsavedHold, version_id};
 use dfnode_tracker::{TaskId, VersionId};
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -82,7 +82,7 @@ async fn begin_once(
             Err(_) => {}
         }
     };
-    let mut hold = UnsavedHold::new(Against::Eviction);
+    let mut hold = UnsavedHold::new(ProtectedFrom::Eviction);
     if let Some((started, store)) = started.as_ref().zip(node.hooks().store()) {
         hold.add(&store, started.task);
     }

@@ -9,7 +9,7 @@ use dfnode_api::policy::Policy;
 use dfnode_api::principal::Principal;
 use dfnode_api::sources::Sources;
 use dfnode_base::metrics::Metrics;
-use dfnode_store::notes::book::Book;
+use dfnode_store::notes::store::NoteStore;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -46,7 +46,7 @@ pub(crate) struct Operations {
     pub(crate) settings: watch::Receiver<Settings>,
     pub(crate) removals: Arc<Removals>,
     pub(crate) answers: Arc<Answers>,
-    pub(crate) notes: Arc<Book>,
+    pub(crate) notes: Arc<NoteStore>,
     pub(crate) store: std::sync::Weak<dfnode_store::Store>,
     pub(crate) range_readers: RangeReaders,
     pub(crate) silent: super::SilentMembers,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_api::principal::Principal;
 use dfnode_gossip::{Member, PeerId};
-use dfnode_store::notes::book::{Name, from_hex, to_hex};
+use dfnode_store::notes::store::{Name, from_hex, to_hex};
 use dfnode_store::notes::{Found, Note, Reach};
 use dfnode_tracker::{TaskId, VersionId};
 use dfnode_transport::Transport;

@@ -16,7 +16,7 @@ use dfnode_base::metrics::Metric;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::share::is_share;
 use dfnode_source::{Redacted, SourceEvent, is_web};
-use dfnode_store::outside::{Refusal, Whole};
+use dfnode_store::outside::{DigestedFile, Refusal};
 use dfnode_store::{Store, TaskSummary};
 use dfnode_tracker::{Digest, Extent, Meta, TaskId};
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,7 @@ async fn take(
     }
     let expected = digest
         .and_then(|it| it.parse().ok())
-        .filter(Whole::is_strong);
+        .filter(DigestedFile::is_strong);
     if let Some(task) = expected.as_ref().map(TaskId::of_digest)
         && store.has_all(task)
         && node
@@ -114,7 +114,7 @@ async fn take(
         return Err(Refusal::Cached);
     }
     let stored = stored.map(|it| it.meta);
-    let is_strong = |meta: &Meta| meta.digest.as_ref().is_some_and(Whole::is_strong);
+    let is_strong = |meta: &Meta| meta.digest.as_ref().is_some_and(DigestedFile::is_strong);
     let is_promising = if is_draft {
         stored.is_some()
     } else {
@@ -209,9 +209,9 @@ async fn prove(
 ) -> Result<Proof, Refusal> {
     let named = request.content.as_ref().map(|content| &content.digest);
     let mut digests = named.into_iter().chain(&request.digest).chain(&meta.digest);
-    let digest: Option<Digest> = digests.find(|it| Whole::is_strong(it)).cloned();
+    let digest: Option<Digest> = digests.find(|it| DigestedFile::is_strong(it)).cloned();
     if let Some(digest) = digest.filter(|_| !is_draft) {
-        let whole = Whole::verify(file, &digest, meta.layout).await?;
+        let whole = DigestedFile::verify(file, &digest, meta.layout).await?;
         return Ok(Proof::Source(meta, whole));
     }
     let version = (task_of(request, None), &meta);

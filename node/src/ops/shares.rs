@@ -12,10 +12,10 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
 use dfnode_base::limits::Limiter;
 use dfnode_source::share::{Address, Key};
-use dfnode_store::holds::Keeping;
+use dfnode_store::holds::HoldLocation;
 use dfnode_store::outside::{HashedFile, OfferError, ShareName};
 use dfnode_store::whole_digest::Algorithm;
-use dfnode_store::{Against, Store, UnsavedHold};
+use dfnode_store::{ProtectedFrom, Store, UnsavedHold};
 use dfnode_tracker::{Digest, TaskId};
 use rustix::fs::{Access, MemfdFlags, access, memfd_create};
 use tokio::sync::oneshot;
@@ -80,7 +80,7 @@ pub(crate) async fn offer(
         url: plain(&url),
         is_public: key.is_none(),
     });
-    let pin = UnsavedHold::of(store, task, Against::Removal);
+    let pin = UnsavedHold::of(store, task, ProtectedFrom::Removal);
     let must_copy = must_copy || !store.has_spare_references();
     let is_copied = Box::pin(keep(node, store, hashed, must_copy)).await?;
     Ok(Offered {
@@ -132,7 +132,7 @@ async fn keep(
         let Some(file) = add_twin(store, file).await? else {
             break;
         };
-        if store.has_whole(task, Keeping::MayRefer) {
+        if store.has_whole(task, HoldLocation::MayRefer) {
             must_copy = true;
             break;
         }
@@ -160,7 +160,7 @@ async fn add_twin(store: &Store, file: HashedFile) -> Result<Option<HashedFile>,
 }
 
 async fn copy(store: &Store, task: TaskId) -> bool {
-    store.copy_outside(task).await && store.has_whole(task, Keeping::OwnCopy)
+    store.copy_outside(task).await && store.has_whole(task, HoldLocation::OwnCopy)
 }
 
 fn is_whole(store: &Store, task: TaskId) -> bool {

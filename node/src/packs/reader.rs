@@ -17,7 +17,7 @@ use dfnode_api::get::Fetch;
 use dfnode_base::limits::Limiter;
 use dfnode_source::pack::{Pack, PackContent, PackReader, PackRequest, PackedFile};
 use dfnode_source::{HeadAt, SourceEvent};
-use dfnode_store::packs::Awaited;
+use dfnode_store::packs::PendingPack;
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
 use futures::future::{BoxFuture, try_join_all};
@@ -56,7 +56,7 @@ pub(super) struct Reader {
     pub(super) has_same_readers: bool,
     pub(super) turns: Arc<Semaphore>,
     pub(super) kept: Mutex<Option<FetchedFiles>>,
-    pub(super) _awaited: Awaited,
+    pub(super) _awaited: PendingPack,
 }
 
 /// The files that the reads of one download have got.

@@ -14,9 +14,9 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tracing::debug;
 
-use crate::lock::boot_id;
+use crate::recovery::lock::boot_id;
 
-/// Has the clock's last time and the machine's [`Reading`] at that moment, as JSON.
+/// Has the clock's last time and the machine's [`ClockReading`] at that moment, as JSON.
 const FILE: &str = "clock";
 const MAX_FILE_BYTES: u64 = 1024;
 /// The file is not synced, so after a power cut it may be this much older than the index.
@@ -30,13 +30,13 @@ pub struct SteadyClock {
 
 /// What the machine's clocks say.
 #[derive(Serialize, Deserialize)]
-struct Reading {
+struct ClockReading {
     boot: String,
     uptime_ms: u64,
     unix_ms: u64,
 }
 
-impl Reading {
+impl ClockReading {
     fn now() -> Self {
         Self {
             boot: boot_id(),
@@ -69,8 +69,8 @@ impl SteadyClock {
     /// Resumes the clock of the cache in `folder`, or starts one. Blocking.
     pub fn load(folder: &Path) -> Self {
         let text = private_file::read(&folder.join(FILE), MAX_FILE_BYTES).unwrap_or_default();
-        let now = Reading::now();
-        let time = match serde_json::from_str::<(u64, Reading)>(&text) {
+        let now = ClockReading::now();
+        let time = match serde_json::from_str::<(u64, ClockReading)>(&text) {
             Ok((time, then)) => time.saturating_add(now.millis_since(&then)),
             Err(_) => now.unix_ms,
         };
@@ -81,7 +81,7 @@ impl SteadyClock {
 
     /// Writes the file in place, which works on a full disk. Blocking.
     pub(crate) fn save(self, folder: &Path) {
-        let now = Reading::now();
+        let now = ClockReading::now();
         let time = self.at_boot_ms.saturating_add(now.uptime_ms);
         let text = serde_json::to_vec(&(time, now)).unwrap_or_default();
         let mut options = File::options();
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_wall_clock_counts_only_between_boots() {
-        let reading = |boot: &str, uptime_ms, unix_ms| Reading {
+        let reading = |boot: &str, uptime_ms, unix_ms| ClockReading {
             boot: boot.to_owned(),
             uptime_ms,
             unix_ms,

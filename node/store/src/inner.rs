@@ -20,17 +20,17 @@ use tracing::{debug, warn};
 use super::about::About;
 use super::catalog::Catalog;
 use super::clock::SteadyClock;
-use super::committer::Committer;
 use super::entry::{BlockLocation, Digests, Entry, Opening};
 use super::error::{ReadError, ReserveError};
-use super::files::{is_disk_fault, path_in, unlink};
-use super::holds::Ledger;
+use super::holds::HoldTable;
 use super::index::Index;
 use super::outside::{Registry, record};
-use super::progress::WriteFailure;
-use super::room::SpaceDecision;
-use super::writer::{Job, Part, WriteQueue};
-use super::{DEFAULT_SHARE_SPACE, Portion, StoreConfig, StoreEvent, Wanted};
+use super::{DEFAULT_SHARE_SPACE, Portion, ReservationNeeds, StoreConfig, StoreEvent};
+use crate::blocks::committer::Committer;
+use crate::blocks::files::{is_disk_fault, path_in, unlink};
+use crate::blocks::progress::WriteFailure;
+use crate::blocks::writer::{Job, Part, WriteQueue};
+use crate::space::policy::SpaceDecision;
 
 pub(super) struct Inner {
     pub(super) folder: PathBuf,
@@ -43,7 +43,7 @@ pub(super) struct Inner {
     pub(super) committer: Committer,
     pub(super) index: Index,
     pub(super) spare_index: Index,
-    pub(super) holds: Ledger,
+    pub(super) holds: HoldTable,
     pub(super) clock: SteadyClock,
     pub(super) outside: Registry,
     /// Tells that containerd may soon have a file which can replace a fresh copy.
@@ -74,7 +74,7 @@ impl Inner {
         let catalog = Mutex::new(Catalog::new(folder.clone(), config.cache_bytes));
         Self {
             spare_index: Index::spare(&folder),
-            holds: Ledger::default(),
+            holds: HoldTable::default(),
             clock: SteadyClock::load(&folder),
             folder,
             config: Mutex::new(config),
@@ -165,7 +165,7 @@ impl Inner {
     }
 
     /// Reserves space for a new entry and creates its file. Blocking.
-    pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: Wanted) {
+    pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: ReservationNeeds) {
         let made = self.admit_for(entry, wanted).and_then(|()| {
             entry.create_file().map_err(|error| ReserveError::Io {
                 why: error.to_string(),

@@ -12,55 +12,32 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 mod about;
-mod backlog;
-mod budget;
+mod blocks;
 mod catalog;
 mod clock;
-mod committer;
 mod config;
-mod congestion;
 pub mod containerd;
 mod entry;
 mod error;
-mod eviction;
-mod files;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
-mod handover;
 pub mod holds;
 mod index;
 mod inner;
-mod lent;
-mod locate;
-mod lock;
+mod lookup;
 #[doc(hidden)]
 pub mod loose;
-mod newer;
 pub mod notes;
 pub mod outside;
 #[doc(hidden)]
 pub mod packs;
-mod portion;
-mod progress;
-mod put;
-mod read;
-mod read_all;
 mod record;
-mod reopen;
-mod reserve;
-mod room;
-mod search;
+mod recovery;
 mod set_aside;
-mod space_watch;
-mod span;
+mod space;
 #[cfg(test)]
 mod tests;
-mod unreadable;
-mod url_filter;
-mod view;
-mod wanted;
 pub mod whole_digest;
-mod writer;
 
 use std::io;
 use std::path::Path;
@@ -74,29 +51,29 @@ use dfnode_tracker::TaskId;
 use tokio::sync::mpsc;
 
 pub use self::about::About;
-pub use self::backlog::StoredTasks;
-pub use self::budget::Space;
 #[doc(hidden)]
-pub use self::catalog::Against;
+pub use self::blocks::client_writes::ClientWriteGuard;
+pub use self::blocks::progress::{Progress, WriteFailure};
 use self::catalog::Catalog;
+#[doc(hidden)]
+pub use self::catalog::ProtectedFrom;
 pub use self::config::{StoreConfig, disk_bytes};
 use self::entry::Entry;
 pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
-#[doc(hidden)]
-pub use self::handover::Handover;
 use self::inner::Inner;
 #[doc(hidden)]
-pub use self::locate::{Located, Location};
-use self::lock::FolderLock;
-pub use self::portion::{DEFAULT_SHARE_SPACE, Portion};
-pub use self::progress::{Progress, WriteFailure};
-pub use self::reopen::{clear, remove_oldest_file};
-pub use self::reserve::Pin;
-pub use self::space_watch::{Returns, SpaceWatch, SpaceWatches, WORTH_BYTES};
-pub use self::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
+pub use self::lookup::locate::{Located, Location};
+pub use self::lookup::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
+pub use self::recovery::backlog::StoredTasks;
+use self::recovery::lock::FolderLock;
+pub use self::recovery::reopen::{clear, remove_oldest_file};
+pub use self::space::budget::Space;
 #[doc(hidden)]
-pub use self::wanted::Wanted;
+pub use self::space::needs::ReservationNeeds;
+pub use self::space::portion::{DEFAULT_SHARE_SPACE, Portion};
+pub use self::space::reserve::Pin;
+pub use self::space::watch::{CacheRetries, SpaceWatch, SpaceWatches, WORTH_BYTES};
 #[doc(hidden)]
 pub use self::{clock::SteadyClock, holds::unsaved::UnsavedHold, set_aside::version_id};
 
@@ -164,17 +141,18 @@ impl Store {
         has_record: bool,
     ) -> Result<(Opened, StoredTasks), OpenError> {
         let (events, received) = mpsc::unbounded_channel();
-        let (inner, lock, tasks) = reopen::reopen(folder, config, has_record, events)?;
+        let (inner, lock, tasks) = recovery::reopen::reopen(folder, config, has_record, events)?;
         let inner = Arc::new(inner);
         let failed = |source| OpenError::Folder {
             path: folder.to_owned(),
             source,
         };
         let writers = (0..inner.config().writers.max(1))
-            .map(|number| spawn(&inner, format!("store-write-{number}"), writer::run))
+            .map(|number| spawn(&inner, format!("store-write-{number}"), blocks::writer::run))
             .collect::<io::Result<Vec<_>>>()
             .map_err(failed)?;
-        let committer = spawn(&inner, "store-commit".to_owned(), committer::run).map_err(failed)?;
+        let committer =
+            spawn(&inner, "store-commit".to_owned(), blocks::committer::run).map_err(failed)?;
         let threads = Threads {
             inner,
             writers: Mutex::new(writers),

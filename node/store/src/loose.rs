@@ -16,7 +16,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_tracker::{Meta, SignedBatch, TaskId};
 use tracing::debug;
 
-use self::list::Listed;
+use self::list::LooseFile;
 pub(crate) use self::list::LooseFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
@@ -45,7 +45,7 @@ pub enum Room {
 /// Lets the files of a pack lie on the disk beside it, without evicting anything for them. If the pack is still there when
 /// this is dropped, those copies go.
 #[derive(Debug)]
-pub struct Leaving {
+pub struct UnpackPermit {
     store: Store,
     pack: TaskId,
     bytes: u64,
@@ -54,7 +54,7 @@ pub struct Leaving {
     files: Vec<(TaskId, Pin)>,
 }
 
-impl Leaving {
+impl UnpackPermit {
     /// Writes loose files to the disk, and returns whether all are there. Blocking.
     pub fn copy(&mut self, files: Vec<(TaskId, Pin)>) -> bool {
         self.files = files;
@@ -89,7 +89,7 @@ impl Leaving {
     }
 }
 
-impl Drop for Leaving {
+impl Drop for UnpackPermit {
     fn drop(&mut self) {
         let inner = self.store.inner();
         for (task, in_use) in std::mem::take(&mut self.files) {
@@ -108,14 +108,14 @@ impl Drop for Leaving {
 
 #[doc(hidden)]
 impl Store {
-    fn loose_files(&self) -> MutexGuard<'_, VecDeque<Listed>> {
+    fn loose_files(&self) -> MutexGuard<'_, VecDeque<LooseFile>> {
         let files = self.0.loose.0.lock();
         files.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lists `entry` as just used if it is loose, and otherwise not at all.
     fn relist(&self, entry: &Entry) {
-        let listed = entry.loose().map(|bytes| Listed {
+        let listed = entry.loose().map(|bytes| LooseFile {
             task: entry.task,
             bytes: bytes.len() as u64 + ENTRY_BYTES,
             used: Clock::now(),
@@ -234,7 +234,7 @@ impl Store {
     }
 
     /// Prepares to copy these `files` out of a pack that is about to go. Blocking.
-    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> Leaving {
+    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> UnpackPermit {
         let (inner, lengths) = (self.inner(), files.iter().map(|it| it.row().length));
         let padded = lengths
             .clone()
@@ -242,7 +242,7 @@ impl Store {
         let has_room = inner.free_bytes() >= padded.sum::<u64>();
         let (store, bytes) = (self.clone(), lengths.sum());
         inner.leaving_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Leaving {
+        UnpackPermit {
             store,
             pack,
             bytes,

@@ -114,7 +114,7 @@ impl InPack {
 
 /// Keeps the table of a pack that may not be in the cache yet.
 #[derive(Debug)]
-pub struct Awaited {
+pub struct PendingPack {
     _token: Arc<()>,
 }
 
@@ -125,7 +125,7 @@ pub(crate) struct Packs(Mutex<State>);
 struct State {
     folder: Option<PathBuf>,
     numbers: BTreeMap<TaskId, u64>,
-    packs: BTreeMap<u64, Known>,
+    packs: BTreeMap<u64, KnownPack>,
     /// The [fingerprint] of each file, plus the number of its pack.
     index: BTreeSet<u64>,
     recent: VecDeque<(TaskId, Arc<Table>)>,
@@ -134,7 +134,7 @@ struct State {
     unsaved: Vec<(TaskId, usize)>,
 }
 
-struct Known {
+struct KnownPack {
     pack: TaskId,
     /// The index and the [fingerprint] of each file that it no longer stands for.
     unpacked: BTreeMap<usize, u64>,
@@ -196,7 +196,7 @@ impl State {
     }
 
     /// A pack's id follows from its files, so a known pack has the same ones.
-    fn enter(&mut self, pack: TaskId, table: &Table) -> Option<&mut Known> {
+    fn enter(&mut self, pack: TaskId, table: &Table) -> Option<&mut KnownPack> {
         if !self.numbers.contains_key(&pack) {
             let next = self.packs.last_key_value().map_or(0, |it| it.0 + 1);
             let mut free = (next..=NUMBER_MASK).chain(0..next);
@@ -204,7 +204,7 @@ impl State {
             self.numbers.insert(pack, number);
             let entries = table.rows.iter().map(|row| fingerprint(row.task) | number);
             self.index.extend(entries);
-            let known = Known {
+            let known = KnownPack {
                 pack,
                 unpacked: BTreeMap::new(),
                 awaited: Weak::new(),
@@ -243,7 +243,7 @@ impl State {
 
     fn prune(&mut self, store: &Store) {
         self.added = 0;
-        let is_gone = |it: &&Known| it.awaited.strong_count() == 0 && !store.has_any(it.pack);
+        let is_gone = |it: &&KnownPack| it.awaited.strong_count() == 0 && !store.has_any(it.pack);
         let gone = self.packs.values().filter(is_gone).map(|it| it.pack);
         let gone: Vec<_> = gone.collect();
         for &pack in &gone {
@@ -300,7 +300,7 @@ impl Store {
     /// # Errors
     /// If the disk is full or fails.
     #[doc(hidden)]
-    pub fn add_pack(&self, pack: TaskId, table: &Table) -> io::Result<Awaited> {
+    pub fn add_pack(&self, pack: TaskId, table: &Table) -> io::Result<PendingPack> {
         let mut text = serde_json::to_vec(table)?;
         text.push(b'\n');
         // Others must not wait for the disk.
@@ -323,7 +323,7 @@ impl Store {
         let known = known.ok_or(io::ErrorKind::QuotaExceeded)?;
         let token = known.awaited.upgrade().unwrap_or_default();
         (known.awaited, known.unpacked) = (Arc::downgrade(&token), BTreeMap::new());
-        Ok(Awaited { _token: token })
+        Ok(PendingPack { _token: token })
     }
 
     /// The packs of which the cache has something.

@@ -13,9 +13,9 @@ use dfnode_tracker::{SignedBatch, TaskId, VersionId};
 use tracing::warn;
 
 use super::entry::Entry;
-use super::files::unlink;
 use super::inner::Inner;
 use super::{ReserveError, Store, StoredTask, StoredTasks, TaskSummary};
+use crate::blocks::files::unlink;
 
 /// The ids of a task's versions begin with so many equal bytes, so that they are neighbours in the catalog.
 const PREFIX_BYTES: usize = 16;

@@ -246,7 +246,7 @@ async fn follow(
 ) -> Result<Vec<Digest>, DigestError> {
     let (mut hasher, mut done, mut epoch) = (empty.clone(), 0, progress.borrow().epoch);
     loop {
-        let seen = Seen::of(&progress.borrow_and_update());
+        let seen = HashProgress::of(&progress.borrow_and_update());
         if seen.gone {
             return Err(DigestError::Gone);
         }
@@ -284,7 +284,7 @@ async fn follow_blocks(
     let (mut hasher, mut next, mut epoch) = (empty.clone(), 0, progress.borrow().epoch);
     let blocks = progress.borrow().layout.blocks();
     loop {
-        let seen = Seen::of(&progress.borrow_and_update());
+        let seen = HashProgress::of(&progress.borrow_and_update());
         if seen.gone {
             return Err(DigestError::Gone);
         }
@@ -316,7 +316,7 @@ async fn follow_blocks(
 }
 
 /// The fields of [`Progress`] that hashing needs.
-struct Seen {
+struct HashProgress {
     epoch: u32,
     readable: u64,
     /// The file's length, once it is complete.
@@ -325,7 +325,7 @@ struct Seen {
     gone: bool,
 }
 
-impl Seen {
+impl HashProgress {
     fn of(progress: &Progress) -> Self {
         Self {
             epoch: progress.epoch,

@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::metrics::{Metric, Metrics};
-use dfnode_store::outside::{Descriptor, Fallback, Invitation, Placement};
+use dfnode_store::outside::{Descriptor, DraftPermit, Fallback, Placement};
 use parking_lot::Mutex;
 
 use super::download::merge_runs;
@@ -29,7 +29,7 @@ pub struct OutputSlot(Mutex<State>);
 struct State {
     /// Whether the download has started. Only the first start invites the caller to offer a draft.
     has_started: bool,
-    invitation: Option<Invitation>,
+    invitation: Option<DraftPermit>,
     placement: Option<Placement>,
     /// The final ranges in the draft.
     placed: Option<Vec<Range<u64>>>,
@@ -74,7 +74,7 @@ impl Drop for State {
 
 impl OutputSlot {
     /// Sets whether the caller may offer a draft. It has an effect only before the first `Started`.
-    pub fn invite(&self, invitation: Option<Result<Invitation, Fallback>>, metrics: &Metrics) {
+    pub fn invite(&self, invitation: Option<Result<DraftPermit, Fallback>>, metrics: &Metrics) {
         let mut state = self.0.lock();
         if let Some(invitation) = invitation.filter(|_| !state.has_started) {
             let why = invitation.as_ref().err().copied();

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dfnode_api::sources::RepositoryId;
-use dfnode_node::store::Against;
+use dfnode_node::store::ProtectedFrom;
 use dfnode_record::Entry;
 use dfnode_source::image_names::shown;
 use serde::{Deserialize, Serialize};
@@ -90,11 +90,11 @@ pub(crate) struct Selector {
 
 impl Spec {
     /// What the job's files are safe from while it runs. A preheat promises nothing, so `rm` may remove them.
-    pub(crate) const fn protection(&self) -> Against {
+    pub(crate) const fn protection(&self) -> ProtectedFrom {
         if self.is_pin {
-            Against::Removal
+            ProtectedFrom::Removal
         } else {
-            Against::Eviction
+            ProtectedFrom::Eviction
         }
     }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::memory::files_at_once;
 use dfnode_node::get::GetError;
-use dfnode_node::hooks::{HoldError, Keeping, OfferedVersion, Replica, WantedVersion};
-use dfnode_node::store::{Against, TaskSummary, UnsavedHold, version_id};
+use dfnode_node::hooks::{HoldError, HoldLocation, OfferedVersion, Replica, WantedVersion};
+use dfnode_node::store::{ProtectedFrom, TaskSummary, UnsavedHold, version_id};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt as _, TryFutureExt as _};
@@ -130,7 +130,7 @@ fn keep(jobs: &Jobs, job: &Job, file: &File, version: VersionId) {
     if job.spec.is_pin {
         let hold = local
             .next_hold
-            .get_or_insert_with(|| UnsavedHold::new(Against::Removal));
+            .get_or_insert_with(|| UnsavedHold::new(ProtectedFrom::Removal));
         hold.add(&store, version_id(file.task, version));
     }
 }
@@ -155,7 +155,10 @@ async fn follow(jobs: &Jobs, job: &Job) {
         };
         if follows(job, file)
             && let Some(next) = successor()
-            && hooks.secure(&[file.task], Keeping::OwnCopy).await.is_ok()
+            && hooks
+                .secure(&[file.task], HoldLocation::OwnCopy)
+                .await
+                .is_ok()
             && successor() == Some(next)
         {
             keep(jobs, job, file, next);
@@ -203,9 +206,9 @@ async fn secure(jobs: &Jobs, job: &Job, is_new: bool) -> Result<(), Problem> {
     let hooks = jobs.cx.node.hooks();
     let is_replica = job.spec.share.is_none() || job.asking_host != jobs.cx.node.peer();
     let how = if is_replica {
-        Keeping::OwnCopy
+        HoldLocation::OwnCopy
     } else {
-        Keeping::MayRefer
+        HoldLocation::MayRefer
     };
     follow(jobs, job).await;
     // Without a store, securing fails whatever the list is.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dfnode_base::descriptor::{Descriptor, run_aside};
-use dfnode_node::hooks::{Keeping, Offered};
+use dfnode_node::hooks::{HoldLocation, Offered};
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::{Store, UnsavedHold, WriteFailure};
 use dfnode_source::share::{Address, Key, Name};
@@ -288,7 +288,7 @@ async fn copy(
     task: TaskId,
     notes: &mut Vec<String>,
 ) -> Result<(), Error> {
-    if store.has_whole(task, Keeping::OwnCopy) {
+    if store.has_whole(task, HoldLocation::OwnCopy) {
         return Ok(());
     }
     let jobs = &shares.jobs;
@@ -309,10 +309,10 @@ async fn copy(
         |why: &str| Error::Failed(format!("the cache cannot take a copy of it, because {why}"));
     loop {
         let holds = store.holds().len();
-        if store.copy_outside(task).await && store.has_whole(task, Keeping::OwnCopy) {
+        if store.copy_outside(task).await && store.has_whole(task, HoldLocation::OwnCopy) {
             return Ok(());
         }
-        if !store.has_whole(task, Keeping::MayRefer) {
+        if !store.has_whole(task, HoldLocation::MayRefer) {
             // The later files of a share that is too large push out the earlier ones.
             check_fit(shares, batch.bytes, batch, &ids).await?;
             return Err(failed(

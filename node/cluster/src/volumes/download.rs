@@ -7,7 +7,7 @@ use dfnode_api::get::WaitReasonCell;
 use dfnode_api::policy::plain;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
-use dfnode_node::store::{Against, UnsavedHold};
+use dfnode_node::store::{ProtectedFrom, UnsavedHold};
 use dfnode_source::is_web;
 use dfnode_view::{counted, size};
 use futures::TryStreamExt as _;
@@ -101,7 +101,7 @@ async fn one(
         Step::Started(_) => {}
         Step::Progress(bytes, all) => progress.0.lock().files[index] = (bytes, all.or(*length)),
     };
-    let hold = Mutex::new(UnsavedHold::new(Against::Removal));
+    let hold = Mutex::new(UnsavedHold::new(ProtectedFrom::Removal));
     let begun = fetch::begin(node, Caller::POD, request.clone(), &watch).await?;
     let Some(fetched) = begun.finish(node, &hold, &watch).await? else {
         let what = format!(

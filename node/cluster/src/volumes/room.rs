@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_node::hooks::Keeping;
+use dfnode_node::hooks::HoldLocation;
 use dfnode_node::store::{Store, TaskSummary};
 use dfnode_tracker::{Digest, TaskId};
 use dfnode_view::size;
@@ -34,7 +34,7 @@ impl Lengths {
             .iter()
             .flat_map(|it| it.tasks.iter().copied())
             .collect();
-        held.retain(|task| store.has_whole(*task, Keeping::OwnCopy));
+        held.retain(|task| store.has_whole(*task, HoldLocation::OwnCopy));
         let held = held.into_iter().filter_map(|task| store.summary(task));
         let others = held.filter(|it| !self.may_have(it)).map(|it| it.bytes);
         let most = most.saturating_sub(others.sum());

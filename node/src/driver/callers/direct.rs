@@ -7,7 +7,7 @@ use dfnode_base::backoff::Backoff;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_http::RetryPolicy;
 use dfnode_source::{HeadAt, ReadStep, ResumableRead};
-use dfnode_store::{Returns, SpaceWatch};
+use dfnode_store::{CacheRetries, SpaceWatch};
 use dfnode_tracker::source_retries::{
     INITIAL_BACKOFF, MAX_FAILURES, MIN_RETRY_TIME, NO_BYTE_TIMEOUT,
 };
@@ -45,7 +45,7 @@ pub(super) async fn run(
     task: TaskId,
     job: &DownloadJob,
     mut space: Option<SpaceWatch>,
-) -> Option<Returns> {
+) -> Option<CacheRetries> {
     let (to, sender) = (job.recipient(context, task), &job.sender);
     match to
         .attend(serve(context, to, job.is_sparse, space.as_mut()))
@@ -54,7 +54,7 @@ pub(super) async fn run(
         // The caller may have left.
         Ok(summary) => drop(sender.send(GetEvent::Done(summary))),
         Err(Stop::Failed(error)) => sender.fail(error),
-        Err(Stop::NeedsCluster) => return Some(Returns::default()),
+        Err(Stop::NeedsCluster) => return Some(CacheRetries::default()),
         Err(Stop::CacheHasRoom) => {
             sender.send(GetEvent::Restarted).ok()?;
             return space.map(|space| space.returns());

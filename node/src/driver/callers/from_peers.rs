@@ -24,7 +24,7 @@ use dfnode_api::wanted_range::wanted;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_http::Incident;
 use dfnode_source::{ReadStep, Redacted, ResumableRead};
-use dfnode_store::{ReadError, Returns, SpaceWatch};
+use dfnode_store::{CacheRetries, ReadError, SpaceWatch};
 use dfnode_tracker::source_retries::MAX_FAILURES;
 use dfnode_tracker::{Availability, BlockIndex, Extent, Meta, SourceFailure};
 use futures::StreamExt as _;
@@ -128,7 +128,7 @@ impl<'a> Supplier<'a> {
             space: context
                 .store
                 .space_watches()
-                .watch(Some(task), Returns::default()),
+                .watch(Some(task), CacheRetries::default()),
             limits: limits_of(to),
             source: None,
             source_failure: None,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use dfnode_api::access::{CallerId, Unavailable};
 use dfnode_api::get::{GetError, GetEvent};
-use dfnode_store::Returns;
+use dfnode_store::CacheRetries;
 use dfnode_tracker::WaitReason;
 use tokio::time::sleep;
 use tracing::{Instrument as _, debug, debug_span};
@@ -44,7 +44,7 @@ struct ServedCaller {
     /// Whether it has already waited for free space.
     has_waited: bool,
     /// Its failed returns from a direct download to the cache.
-    returns: Returns,
+    returns: CacheRetries,
     /// How many wrong copies of a hub's file it has met.
     wrong_copies: u32,
     /// How often the members have been asked to unpack its file.
@@ -56,7 +56,7 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
         context,
         job,
         has_waited: false,
-        returns: Returns::default(),
+        returns: CacheRetries::default(),
         wrong_copies: 0,
         pack_searches: 0,
     };

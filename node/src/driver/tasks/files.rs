@@ -8,7 +8,7 @@ use dfnode_api::get::{Fetch, GetError};
 use dfnode_api::wanted_range::{checks_git_digest, takes_stream};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
-use dfnode_store::{About, Against, PutError, ReserveError, UnsavedHold, Wanted};
+use dfnode_store::{About, ProtectedFrom, PutError, ReservationNeeds, ReserveError, UnsavedHold};
 use dfnode_tracker::eviction::is_keeper;
 use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
@@ -105,7 +105,8 @@ impl Tasks {
             .requests
             .values()
             .any(|it| it.is_to_keep() || it.is_background());
-        let kept = is_to_keep.then(|| UnsavedHold::of(&self.context.store, task, Against::Removal));
+        let kept =
+            is_to_keep.then(|| UnsavedHold::of(&self.context.store, task, ProtectedFrom::Removal));
         // The store accepts blocks from this call on. Only callers, which need the descriptor, wait for the file.
         let needed = self.needed_space(task, &meta);
         let reserved = self.context.store.reserve_for(task, &meta, about, needed);
@@ -121,13 +122,13 @@ impl Tasks {
     }
 
     /// What the callers of a task need in the cache. A window gives way only to room for the whole file.
-    fn needed_space(&self, task: TaskId, meta: &Meta) -> Wanted {
+    fn needed_space(&self, task: TaskId, meta: &Meta) -> ReservationNeeds {
         let Some(entry) = self
             .entries
             .get(&task)
             .filter(|entry| entry.window.is_none())
         else {
-            return Wanted::Whole;
+            return ReservationNeeds::Whole;
         };
         // A caller that must wait for a digest is asked for its draft too late.
         let offers_draft = |request: &Arc<Fetch>| {
@@ -139,10 +140,10 @@ impl Tasks {
             && entry.requests.values().all(|request| takes_stream(request))
             && self.context.writes_output()
         {
-            return Wanted::Output;
+            return ReservationNeeds::Output;
         }
         self.missing_part(task, meta)
-            .map_or(Wanted::Whole, Wanted::Part)
+            .map_or(ReservationNeeds::Whole, ReservationNeeds::Part)
     }
 
     /// The number of requested bytes that are not cached, if all callers want only ranges.
@@ -189,7 +190,7 @@ impl Tasks {
         let is_too_small = self.context.store.is_part(task)
             && !self.context.store.is_unreserved(task)
             && !self.context.store.has_outside(task)
-            && self.needed_space(task, meta) == Wanted::Whole;
+            && self.needed_space(task, meta) == ReservationNeeds::Whole;
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };

@@ -15,14 +15,14 @@ use dfnode_tracker::TaskId;
 use dfnode_tracker::eviction::{EvictedSpares, Standing};
 use dfnode_tracker::packed::{Pack, PackedMap};
 
-use self::order::ByUse;
 pub(super) use self::order::Candidate;
-pub use self::protection::Against;
+use self::order::LruOrder;
+pub use self::protection::ProtectedFrom;
 use self::protection::Protection;
-use super::entry::{Entry, PackedEntry, Unwritten};
-use super::files::path_in;
-use super::newer::NewerTask;
-use super::url_filter::UrlFilter;
+use super::entry::{Entry, PackedEntry, UnwrittenBytes};
+use crate::blocks::files::path_in;
+use crate::lookup::url_filter::UrlFilter;
+use crate::recovery::newer_tasks::NewerTask;
 
 /// Uses within one millisecond get consecutive timestamps, until these are so far ahead of the clock.
 const MAX_LEAD_MS: u64 = 50_000;
@@ -44,11 +44,11 @@ pub(super) struct Catalog {
     used_bytes: u64,
     protected_bytes: u64,
     /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
-    evictable: ByUse,
-    large: ByUse,
+    evictable: LruOrder,
+    large: LruOrder,
     evicted: EvictedSpares,
     quota: u64,
-    unwritten: Arc<Unwritten>,
+    unwritten: Arc<UnwrittenBytes>,
     /// Streams whose length was unknown when they came.
     streams: BTreeSet<TaskId>,
     /// Tasks that were read since files were last closed, and how often.
@@ -69,7 +69,7 @@ struct Slot {
 impl Pack for Slot {
     type Packed = (PackedEntry, Standing);
     /// The cache's folder, and the total that its entries update.
-    type Shared = (PathBuf, Arc<Unwritten>);
+    type Shared = (PathBuf, Arc<UnwrittenBytes>);
 
     fn unpack(
         task: TaskId,
@@ -97,8 +97,8 @@ impl Catalog {
             protected: BTreeMap::new(),
             used_bytes: 0,
             protected_bytes: 0,
-            evictable: ByUse::default(),
-            large: ByUse::default(),
+            evictable: LruOrder::default(),
+            large: LruOrder::default(),
             evicted: EvictedSpares::default(),
             quota,
             unwritten,
@@ -116,7 +116,7 @@ impl Catalog {
         if quota == self.quota {
             return;
         }
-        let mut large = ByUse::default();
+        let mut large = LruOrder::default();
         for one in self.evictable.queues().flatten() {
             if let Some((bytes, _)) = self.share_of(one.task).filter(|(bytes, _)| *bytes > quota) {
                 large.insert(one, bytes);
@@ -191,7 +191,10 @@ impl Catalog {
     }
 
     /// Inserts a new version that has no reservation yet. `make` receives a unique generation.
-    pub(super) fn enter(&mut self, make: impl FnOnce(u64, Arc<Unwritten>) -> Entry) -> Arc<Entry> {
+    pub(super) fn enter(
+        &mut self,
+        make: impl FnOnce(u64, Arc<UnwrittenBytes>) -> Entry,
+    ) -> Arc<Entry> {
         let entry = Arc::new(make(self.next_generation, Arc::clone(&self.unwritten)));
         entry.set_used_at_ms(self.next_use_ms());
         self.insert(Arc::clone(&entry), false);
@@ -205,7 +208,7 @@ impl Catalog {
     }
 
     /// Inserts a task loaded from the index.
-    pub(super) fn restore(&mut self, make: impl FnOnce(Arc<Unwritten>) -> Entry) {
+    pub(super) fn restore(&mut self, make: impl FnOnce(Arc<UnwrittenBytes>) -> Entry) {
         let entry = make(Arc::clone(&self.unwritten));
         self.last_use_ms = self.last_use_ms.max(entry.used_at_ms());
         entry.set_charge(entry.needed_bytes());
@@ -467,7 +470,7 @@ impl Catalog {
         let newer_bytes: u64 = newer().map(|(_, newer)| newer.bytes).sum();
         assert_eq!(self.used_bytes, used_bytes + newer_bytes);
 
-        let (mut evictable, mut large) = (ByUse::default(), ByUse::default());
+        let (mut evictable, mut large) = (LruOrder::default(), LruOrder::default());
         let is_free = |(task, slot): &(&TaskId, &&Slot)| slot.admitted && !self.is_pinned(**task);
         let slots = all.iter().filter(is_free);
         let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));

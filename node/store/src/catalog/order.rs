@@ -19,13 +19,13 @@ pub(crate) struct Candidate {
 
 /// Tasks ordered by last use, and their total charge.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ByUse {
+pub(super) struct LruOrder {
     /// The second has the spare copies.
     orders: [BTreeSet<(u64, TaskId)>; 2],
     pub(super) bytes: u64,
 }
 
-impl ByUse {
+impl LruOrder {
     pub(super) fn insert(&mut self, one: Candidate, bytes: u64) {
         self.orders[usize::from(one.is_spare)].insert((one.used_at_ms, one.task));
         self.bytes += bytes;

@@ -6,7 +6,7 @@ use super::Catalog;
 
 /// What an unsaved hold prevents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Against {
+pub enum ProtectedFrom {
     /// Only eviction.
     #[default]
     Eviction,
@@ -84,17 +84,17 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn add_unsaved(&mut self, task: TaskId, against: Against) {
+    pub(crate) fn add_unsaved(&mut self, task: TaskId, against: ProtectedFrom) {
         self.protect(task, |it| {
             it.unsaved += 1;
-            it.promises += u32::from(against == Against::Removal);
+            it.promises += u32::from(against == ProtectedFrom::Removal);
         });
     }
 
-    pub(crate) fn remove_unsaved(&mut self, task: TaskId, against: Against) {
+    pub(crate) fn remove_unsaved(&mut self, task: TaskId, against: ProtectedFrom) {
         self.protect(task, |it| {
             it.unsaved -= 1;
-            it.promises -= u32::from(against == Against::Removal);
+            it.promises -= u32::from(against == ProtectedFrom::Removal);
         });
     }
 

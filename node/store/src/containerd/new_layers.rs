@@ -17,14 +17,14 @@ use tokio::time::sleep;
 use super::MIN_LAYER_BYTES;
 use super::layout::{BLOBS_FOLDER, INGEST_FOLDER, name_of, open_blob, unfinished_layers};
 use crate::Store;
-use crate::entry::{Custody, Entry};
+use crate::entry::{Entry, OutsideMode};
 use crate::outside::Refusal;
 
 /// How often containerd's files are looked for while a copy is fresh.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The generation of a copy, and the inode of a file that may replace it.
-type Pair = (u64, u64);
+type ReplacementCandidate = (u64, u64);
 
 /// Replaces fresh copies with the files of the containerd that has this `root`. Never returns.
 #[dfnode_base::compiled_once]
@@ -42,7 +42,7 @@ pub async fn replace_new_layers(store: Store, root: PathBuf) {
 pub(crate) async fn replace_once(
     store: &Store,
     root: &Path,
-    differing: &mut BTreeSet<Pair>,
+    differing: &mut BTreeSet<ReplacementCandidate>,
 ) -> bool {
     let (own, root) = (store.clone(), root.to_owned());
     let Ok(Some(found)) = spawn_blocking(move || look(&own, &root)).await else {
@@ -78,7 +78,7 @@ pub(crate) fn name_of_new_layer(entry: &Entry) -> Option<String> {
 }
 
 /// Returns the copies for which containerd has a file of their length, or `None` if no copy can get one. Blocking.
-fn look(store: &Store, root: &Path) -> Option<Vec<(Arc<Entry>, File, Pair)>> {
+fn look(store: &Store, root: &Path) -> Option<Vec<(Arc<Entry>, File, ReplacementCandidate)>> {
     let (inner, blobs) = (store.inner(), root.join(BLOBS_FOLDER));
     let named = |entry: &Arc<Entry>| Some((Arc::clone(entry), name_of_new_layer(entry)?));
     let mut copies: Vec<_> = inner.catalog().open_entries().filter_map(named).collect();
@@ -89,7 +89,7 @@ fn look(store: &Store, root: &Path) -> Option<Vec<(Arc<Entry>, File, Pair)>> {
     }
     let (unfinished, mut found) = (unfinished_layers(root), Vec::new());
     for (entry, name) in copies {
-        if entry.custody() == Some(Custody::Referenced) {
+        if entry.custody() == Some(OutsideMode::Referenced) {
             // A reader or an upload may have been in the way.
             inner.drop_own_copy(&entry);
         }

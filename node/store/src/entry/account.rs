@@ -6,35 +6,35 @@ use std::sync::{Arc, Mutex, PoisonError};
 use dfnode_tracker::Meta;
 use tokio::sync::watch;
 
-use crate::progress::Progress;
+use crate::blocks::progress::Progress;
 
 /// Reserved but unwritten bytes, summed over all tasks of a store.
 #[derive(Debug, Default)]
-pub(crate) struct Unwritten(AtomicU64);
+pub(crate) struct UnwrittenBytes(AtomicU64);
 
-impl Unwritten {
+impl UnwrittenBytes {
     pub(crate) fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// One task's progress and reservation. Every change to either updates [`Unwritten`].
-pub(crate) struct Account {
+/// One task's progress and reservation. Every change to either updates [`UnwrittenBytes`].
+pub(crate) struct SpaceAccount {
     progress: watch::Sender<Progress>,
-    total: Arc<Unwritten>,
-    counted: Mutex<Counted>,
+    total: Arc<UnwrittenBytes>,
+    counted: Mutex<CountedBytes>,
 }
 
 #[derive(Default)]
-struct Counted {
+struct CountedBytes {
     /// Reserved bytes.
     charge: u64,
     /// This task's contribution to the total.
     unwritten: u64,
 }
 
-impl Account {
-    pub(super) fn new(meta: &Meta, total: Arc<Unwritten>) -> Self {
+impl SpaceAccount {
+    pub(super) fn new(meta: &Meta, total: Arc<UnwrittenBytes>) -> Self {
         Self {
             progress: watch::Sender::new(Progress::new(meta)),
             total,

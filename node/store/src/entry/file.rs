@@ -12,9 +12,9 @@ use tracing::warn;
 
 use super::run::Run;
 use super::{Entry, Opening, Stage, Stamp, Written};
+use crate::blocks::files::{is_disk_fault, is_unusable, read_range};
 use crate::error::ReadError;
-use crate::files::{is_disk_fault, is_unusable, read_range};
-use crate::unreadable;
+use crate::space::unreadable_files;
 
 impl Entry {
     /// Reads a range of the file, and tries once more if the disk fails. Blocking.
@@ -76,7 +76,7 @@ impl Entry {
         }
         match options.open(&self.path) {
             Err(error) if is_unusable(&error) => {
-                unreadable::move_away(self.task, &self.path)?;
+                unreadable_files::move_away(self.task, &self.path)?;
                 warn!(path = %self.path.display(), %error, "a file of the cache cannot be opened, and must be fetched again; it stays in the subfolder `unreadable` while a pin or share lacks it");
                 Err(io::ErrorKind::NotFound.into())
             }

@@ -28,12 +28,12 @@ pub(super) fn is_small(meta: &Meta) -> bool {
     length.is_some_and(|length| length <= MAX_SMALL_FILE_BYTES) && meta.validators.are_strong()
 }
 
-pub(super) struct Fresh {
+pub(super) struct UnsyncedCopy {
     since: Now,
     signed: BlockSet,
 }
 
-impl Fresh {
+impl UnsyncedCopy {
     /// Returns `None` if a new file of this version is never fresh.
     pub(super) fn of(meta: &Meta) -> Option<Box<Self>> {
         (meta.validators.are_strong() || meta.digest.is_some()).then(|| {
@@ -83,7 +83,7 @@ impl Entry {
     /// Has a restored file synced, because the earlier process may not have done that. Returns whether it needs that.
     pub(crate) fn renew_fresh(&self, batches: &[SignedBatch]) -> bool {
         let mut state = self.lock();
-        let fresh = Fresh::of(&state.meta).filter(|_| !is_small(&state.meta));
+        let fresh = UnsyncedCopy::of(&state.meta).filter(|_| !is_small(&state.meta));
         let Some(mut fresh) = fresh.filter(|_| !batches.is_empty()) else {
             return false;
         };

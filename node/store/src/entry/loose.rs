@@ -10,7 +10,7 @@ use dfnode_tracker::{BlockIndex, SignedBatch};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
 use super::{Entry, Opening, Stage, Stamp, State, count};
-use crate::files::{own_path, unlink};
+use crate::blocks::files::{own_path, unlink};
 
 impl State {
     pub(super) fn loose_block(&self, block: BlockIndex) -> Option<Bytes> {

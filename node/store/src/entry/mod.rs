@@ -31,22 +31,22 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, SignedBatch, TaskId, VersionId};
 use tokio::sync::{oneshot, watch};
 
-use self::account::Account;
-pub(super) use self::account::Unwritten;
-use self::fresh::Fresh;
+use self::account::SpaceAccount;
+pub(super) use self::account::UnwrittenBytes;
 pub use self::fresh::MAX_FRESH_TIME;
+use self::fresh::UnsyncedCopy;
 use self::outside::Outside;
-pub(super) use self::outside::{Custody, MAX_TWINS, Untouched};
+pub(super) use self::outside::{FileFingerprint, MAX_TWINS, OutsideMode};
 pub(super) use self::packed::PackedEntry;
 pub(super) use self::run::FULL_RUN_BYTES;
 use self::subtrees::Subtrees;
 use self::verification::Verification;
 pub(super) use self::verification::{Digests, Stamp};
 use crate::about::About;
+use crate::blocks::progress::WriteFailure;
 use crate::error::{PutError, ReserveError};
 use crate::index::Indexed;
 use crate::outside::Fallback;
-use crate::progress::WriteFailure;
 use crate::record::BegunBlock;
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ pub(super) struct Entry {
     pub(super) generation: u64,
     pub(super) path: PathBuf,
     pub(super) opened: watch::Sender<Opening>,
-    pub(super) progress: Account,
+    pub(super) progress: SpaceAccount,
     used_at_ms: AtomicU64,
     /// Whether space is reserved only for the requested parts.
     is_part: AtomicBool,
@@ -126,7 +126,7 @@ struct State {
     /// Bytes were written that a commit has yet to sync.
     unsynced: bool,
     verification: Verification,
-    fresh: Option<Box<Fresh>>,
+    fresh: Option<Box<UnsyncedCopy>>,
     outside: Option<Box<Outside>>,
     unreserved: Option<Unreserved>,
     subtrees: Option<Box<Subtrees>>,
@@ -188,7 +188,7 @@ impl Entry {
         meta: &Meta,
         mut about: About,
         (generation, path): (u64, PathBuf),
-        unwritten: Arc<Unwritten>,
+        unwritten: Arc<UnwrittenBytes>,
     ) -> Self {
         about.bound();
         Self {
@@ -197,7 +197,7 @@ impl Entry {
             generation,
             path,
             opened: watch::Sender::new(Opening::Pending),
-            progress: Account::new(meta, unwritten),
+            progress: SpaceAccount::new(meta, unwritten),
             used_at_ms: AtomicU64::new(0),
             is_part: AtomicBool::new(false),
             state: Mutex::new(State {
@@ -216,7 +216,7 @@ impl Entry {
                 digests: 0,
                 unsynced: false,
                 verification: Verification::default(),
-                fresh: Fresh::of(meta),
+                fresh: UnsyncedCopy::of(meta),
                 outside: None,
                 unreserved: None,
                 subtrees: Subtrees::of(meta),
@@ -226,7 +226,11 @@ impl Entry {
     }
 
     /// Restores a task from the index.
-    pub(super) fn restored(indexed: &Indexed, path: PathBuf, unwritten: Arc<Unwritten>) -> Self {
+    pub(super) fn restored(
+        indexed: &Indexed,
+        path: PathBuf,
+        unwritten: Arc<UnwrittenBytes>,
+    ) -> Self {
         let record = &indexed.record;
         let entry = Self::new(
             indexed.task,

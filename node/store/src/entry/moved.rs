@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dfnode_tracker::{SignedBatch, TaskId};
 
-use super::{Entry, Opening, Stage, Unwritten, count};
-use crate::files::unlink;
+use super::{Entry, Opening, Stage, UnwrittenBytes, count};
+use crate::blocks::files::unlink;
 
 impl Entry {
     /// The batches that the index does not have yet.
@@ -36,7 +36,7 @@ impl Entry {
         &self,
         task: TaskId,
         place: (u64, PathBuf),
-        unwritten: Arc<Unwritten>,
+        unwritten: Arc<UnwrittenBytes>,
         batches: Vec<SignedBatch>,
     ) -> Self {
         let entry = Self::new(task, &self.meta(), self.about(), place, unwritten);

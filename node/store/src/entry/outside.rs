@@ -12,9 +12,9 @@ use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
 use tracing::debug;
 
 use super::{Entry, Stage, State, Verification};
-use crate::files::current_path;
+use crate::blocks::files::current_path;
+use crate::blocks::progress::Progress;
 use crate::outside::Fallback;
-use crate::progress::Progress;
 
 /// The limit on referenced files with the same content.
 /// For a further one, the cache takes a copy, and the share fails if the cache has no room.
@@ -35,23 +35,23 @@ pub(crate) struct OutsideFile {
     /// The path with which a held reference and its record were synced.
     pub(crate) synced_as: Option<PathBuf>,
     /// How it looked when its content was last known to be right, and at the last check.
-    pub(crate) verified: Option<Look>,
-    pub(crate) seen: Option<Look>,
+    pub(crate) verified: Option<FileStat>,
+    pub(crate) seen: Option<FileStat>,
     /// The blocks that have not been verified since somebody wrote to it.
     pub(crate) doubted: Range<u32>,
 }
 
 /// A file's length and time of modification. A new name or mode changes neither.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Look(u64, i64, i64);
+pub(crate) struct FileStat(u64, i64, i64);
 
-impl Look {
+impl FileStat {
     pub(crate) fn of(file: &File) -> Option<Self> {
         Some(Self::from(&file.metadata().ok()?))
     }
 }
 
-impl From<&Metadata> for Look {
+impl From<&Metadata> for FileStat {
     fn from(found: &Metadata) -> Self {
         Self(found.len(), found.mtime(), found.mtime_nsec())
     }
@@ -59,18 +59,18 @@ impl From<&Metadata> for Look {
 
 /// Tells that a file is the same one, and that nobody has written to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Untouched(u64, u64, Look);
+pub(crate) struct FileFingerprint(u64, u64, FileStat);
 
-impl Untouched {
+impl FileFingerprint {
     pub(crate) fn of(found: &Metadata) -> Self {
-        Self(found.dev(), found.ino(), Look::from(found))
+        Self(found.dev(), found.ino(), FileStat::from(found))
     }
 }
 
 impl OutsideFile {
     pub(super) fn new(file: File) -> Self {
         Self {
-            verified: Look::of(&file),
+            verified: FileStat::of(&file),
             seen: None,
             doubted: 0..0,
             file: Arc::new(file),
@@ -95,7 +95,7 @@ impl OutsideFile {
 
 /// What the store does with an outside file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Custody {
+pub(crate) enum OutsideMode {
     /// It writes new blocks into the draft. In no other state does it write to the file.
     Placing,
     /// The caller relies on the blocks in its draft.
@@ -110,7 +110,7 @@ pub(crate) enum Custody {
     Released,
 }
 
-impl Custody {
+impl OutsideMode {
     pub(crate) const fn is_reference(self) -> bool {
         matches!(self, Self::Referenced | Self::Released)
     }
@@ -120,7 +120,7 @@ impl Custody {
 pub(super) struct Outside {
     /// Empty while an output is parked. Only a reference has more than one.
     pub(super) files: Vec<OutsideFile>,
-    pub(super) custody: Custody,
+    pub(super) custody: OutsideMode,
     /// The blocks that are in this file and not in the task's own.
     blocks: BlockSet,
     /// Their digests, and those of the pending blocks that are to join them. A reference has all digests.
@@ -135,11 +135,11 @@ pub(super) struct Outside {
     /// the task's own file.
     has_early_blocks: bool,
     /// Set while the file is a draft whose blocks have been verified, and whose caller has yet to offer it.
-    pub(super) resumable: Option<Untouched>,
+    pub(super) resumable: Option<FileFingerprint>,
 }
 
 impl Outside {
-    fn new(file: File, custody: Custody) -> Self {
+    fn new(file: File, custody: OutsideMode) -> Self {
         Self {
             files: vec![OutsideFile::new(file)],
             custody,
@@ -160,7 +160,7 @@ impl Outside {
     /// Goes on writing into `draft`, which has the blocks.
     pub(super) fn resume(&mut self, draft: File) {
         self.files = vec![OutsideFile::new(draft)];
-        (self.custody, self.placed) = (Custody::Placing, self.blocks.clone());
+        (self.custody, self.placed) = (OutsideMode::Placing, self.blocks.clone());
         self.has_early_blocks = true;
     }
 
@@ -169,12 +169,12 @@ impl Outside {
         self.blocks.is_empty()
             && matches!(
                 self.custody,
-                Custody::Kept | Custody::Abandoned | Custody::Released
+                OutsideMode::Kept | OutsideMode::Abandoned | OutsideMode::Released
             )
     }
 
     pub(super) fn is_placing(&self) -> bool {
-        self.custody == Custody::Placing
+        self.custody == OutsideMode::Placing
     }
 
     pub(super) fn holds(&self, block: BlockIndex) -> bool {
@@ -182,27 +182,27 @@ impl Outside {
     }
 
     fn release(&mut self) {
-        if self.custody == Custody::Referenced {
-            self.custody = Custody::Released;
+        if self.custody == OutsideMode::Referenced {
+            self.custody = OutsideMode::Released;
         }
     }
 
     fn seal(&mut self, fallback: Option<Fallback>) {
         self.has_early_blocks &= fallback.is_none();
         if self.is_placing() {
-            (self.custody, self.fallback) = (Custody::Sealed, fallback);
+            (self.custody, self.fallback) = (OutsideMode::Sealed, fallback);
         }
     }
 
     pub(super) fn abandon(&mut self) {
-        if matches!(self.custody, Custody::Placing | Custody::Sealed) {
-            (self.custody, self.placed) = (Custody::Abandoned, BlockSet::new());
+        if matches!(self.custody, OutsideMode::Placing | OutsideMode::Sealed) {
+            (self.custody, self.placed) = (OutsideMode::Abandoned, BlockSet::new());
         }
     }
 
     /// Stops reading a block from this file. Returns whether the file had it.
     pub(super) fn forget(&mut self, block: BlockIndex) -> bool {
-        if self.custody != Custody::Referenced {
+        if self.custody != OutsideMode::Referenced {
             self.digests.remove(&block);
         }
         self.begun.remove(&block);
@@ -215,7 +215,7 @@ impl Entry {
         self.lock().outside.is_some()
     }
 
-    pub(crate) fn custody(&self) -> Option<Custody> {
+    pub(crate) fn custody(&self) -> Option<OutsideMode> {
         Some(self.lock().outside.as_ref()?.custody)
     }
 
@@ -243,7 +243,7 @@ impl Entry {
         let mut state = self.lock();
         let is_free = state.stage == Stage::Ready && state.outside.is_none();
         if is_free {
-            let mut outside = Outside::new(draft, Custody::Placing);
+            let mut outside = Outside::new(draft, OutsideMode::Placing);
             outside.has_early_blocks = true;
             state.outside = Some(Box::new(outside));
         }
@@ -256,7 +256,7 @@ impl Entry {
         &self,
         file: File,
         mut digests: BTreeMap<BlockIndex, BlockDigest>,
-        custody: Custody,
+        custody: OutsideMode,
     ) -> bool {
         let mut state = self.lock();
         if state.stage != Stage::Ready || state.outside.is_some() {
@@ -307,7 +307,8 @@ impl Entry {
         let state = &mut *self.lock();
         let is_idle = state.complete && state.pending.is_empty() && !self.progress.is_watched();
         let is_whole = |it: &&mut Box<Outside>| {
-            it.custody == Custody::Referenced || it.custody == Custody::Kept && it.has_early_blocks
+            it.custody == OutsideMode::Referenced
+                || it.custody == OutsideMode::Kept && it.has_early_blocks
         };
         let Some(outside) = state.outside.as_mut().filter(is_whole) else {
             return false;
@@ -356,8 +357,8 @@ impl Entry {
         let output = OutsideFile::new(output);
         let mut state = self.lock();
         let outside = state.outside.as_mut();
-        let outside = outside.filter(|outside| outside.custody == Custody::Sealed)?;
-        (outside.custody, outside.placed) = (Custody::Kept, BlockSet::new());
+        let outside = outside.filter(|outside| outside.custody == OutsideMode::Sealed)?;
+        (outside.custody, outside.placed) = (OutsideMode::Kept, BlockSet::new());
         let draft = std::mem::replace(&mut outside.files[0], output);
         Some((draft.file, outside.fallback))
     }

@@ -11,7 +11,7 @@ use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
 use super::verification::PackedVerification;
-use super::{Entry, Opening, Stage, State, Unwritten, Verification};
+use super::{Entry, Opening, Stage, State, UnwrittenBytes, Verification};
 use crate::record::{Record as _, TaskRecord};
 
 #[derive(Serialize, Deserialize)]
@@ -90,7 +90,7 @@ impl Entry {
         task: TaskId,
         packed: &PackedEntry,
         path_of: impl FnOnce(u64) -> PathBuf,
-        unwritten: Arc<Unwritten>,
+        unwritten: Arc<UnwrittenBytes>,
     ) -> Self {
         let record = TaskRecord::from_body(TaskRecord::VERSION, &packed.record);
         let record = record.expect("this process encoded the record");

@@ -18,8 +18,8 @@ use dfnode_tracker::{BlockDigest, BlockIndex};
 use tracing::warn;
 
 use super::Entry;
-use super::outside::{Look, MAX_TWINS, OutsideFile};
-use crate::files::{current_path, read_range};
+use super::outside::{FileStat, MAX_TWINS, OutsideFile};
+use crate::blocks::files::{current_path, read_range};
 
 const WRITE_BY_OTHERS: u32 = 0o022;
 /// Hashing a longer block would hold up the other tasks of its thread.
@@ -105,7 +105,7 @@ impl Entry {
     pub(crate) fn take_doubted(&self, limit: u32) -> Range<u32> {
         let (blocks, mut due) = (self.meta().layout.blocks().unwrap_or(0), 0..0);
         for OutsideFile { file, .. } in self.outside_files() {
-            let look = Look::of(&file);
+            let look = FileStat::of(&file);
             self.update_outside(&file, |it| {
                 if std::mem::replace(&mut it.seen, look) == look && it.verified != look {
                     (it.verified, it.doubted) = (look, 0..blocks);

@@ -3,7 +3,7 @@
 use dfnode_tracker::{BlockDigest, BlockIndex};
 use tokio::sync::oneshot;
 
-use super::{Custody, Entry, Unreserved};
+use super::{Entry, OutsideMode, Unreserved};
 
 impl Entry {
     /// Keeps blocks in memory until [`Self::end_draft_wait`] or a reservation. The receiver ends with the caller's answer.
@@ -42,7 +42,7 @@ impl Entry {
 
     /// Returns the blocks that have waited. A draft takes only blocks with a digest, so this hashes them. Blocking.
     pub(crate) fn end_draft_wait(&self) -> Vec<BlockIndex> {
-        if self.custody() == Some(Custody::Placing) {
+        if self.custody() == Some(OutsideMode::Placing) {
             let pending = self.lock().pending.clone();
             let blocks = pending.into_iter();
             let digests = blocks.map(|(block, bytes)| (block, BlockDigest::of(&bytes)));

@@ -10,7 +10,7 @@ use dfnode_base::{private_file, text};
 use dfnode_tracker::TaskId;
 
 use super::{Hold, HoldKind};
-use crate::files::unlink;
+use crate::blocks::files::unlink;
 
 const PREFIX: &str = "hold.";
 const VERSION: u8 = 1;

@@ -9,7 +9,7 @@ use std::path::Path;
 use dfnode_tracker::{TaskId, VersionId};
 
 use super::secure::is_whole;
-use super::{HoldError, Keeping};
+use super::{HoldError, HoldLocation};
 use crate::Store;
 use crate::entry::Stamp;
 
@@ -48,7 +48,7 @@ impl Store {
         let entry = entry.ok_or(HoldError::Missing(task))?;
         let link = || {
             inner.drop_damaged(&entry)?;
-            if !is_whole(&entry, Keeping::OwnCopy) {
+            if !is_whole(&entry, HoldLocation::OwnCopy) {
                 return Err(HoldError::Missing(task));
             }
             // Only the folder's mode keeps the host's users from a linked file.

@@ -71,7 +71,7 @@ pub enum HoldKind {
 
 /// Where held content may lie. A caller's output never counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keeping {
+pub enum HoldLocation {
     /// Only in the cache.
     OwnCopy,
     /// In a referenced file too.
@@ -104,14 +104,14 @@ impl From<io::Error> for HoldError {
 
 /// The holds of a store.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct HoldTable {
     /// Locked first, and for the whole of a change on disk.
     changing: Mutex<()>,
     /// No other lock is taken while this one is held.
     saved: Mutex<BTreeMap<String, Hold>>,
 }
 
-impl Ledger {
+impl HoldTable {
     fn changing(&self) -> MutexGuard<'_, ()> {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -13,7 +13,7 @@ use dfnode_tracker::{BlockSet, TaskId};
 use tracing::{info, warn};
 
 use super::{Hold, HoldKind, UNCLAIMED, file};
-use crate::files::for_task_files;
+use crate::blocks::files::for_task_files;
 use crate::index::Indexed;
 use crate::inner::Inner;
 use crate::outside::record;

@@ -14,9 +14,9 @@ use dfnode_tracker::TaskId;
 use rustix::io::Errno;
 use tracing::warn;
 
-use super::{HoldError, Keeping};
-use crate::entry::{Custody, Entry};
-use crate::files::is_unusable;
+use super::{HoldError, HoldLocation};
+use crate::blocks::files::is_unusable;
+use crate::entry::{Entry, OutsideMode};
 use crate::index::Changes;
 use crate::inner::Inner;
 use crate::loose::Room;
@@ -31,7 +31,7 @@ const MAX_LOOKED_FOR: usize = 1000;
 #[doc(hidden)]
 impl Store {
     /// Whether all of a task lies where `how` allows. It may not be synced yet.
-    pub fn has_whole(&self, task: TaskId, how: Keeping) -> bool {
+    pub fn has_whole(&self, task: TaskId, how: HoldLocation) -> bool {
         let catalog = self.inner().catalog();
         catalog.is_secured(task) || catalog.peek(task, |entry| is_whole(entry, how)) == Some(true)
     }
@@ -42,7 +42,7 @@ impl Store {
     /// # Errors
     /// See [`HoldError`]. A task that is missing or finds no room does not keep the others from being secured.
     #[dfnode_base::compiled_once]
-    pub async fn secure(&self, tasks: &[TaskId], how: Keeping) -> Result<(), HoldError> {
+    pub async fn secure(&self, tasks: &[TaskId], how: HoldLocation) -> Result<(), HoldError> {
         let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
         if tasks.len() <= MAX_LOOKED_FOR {
             let look = move |inner: &Inner| {
@@ -90,7 +90,7 @@ impl Store {
             let entry = inner.entry(task).ok_or(HoldError::Missing(task))?;
             let verified = inner.drop_damaged(&entry);
             entry.close_idle();
-            Ok(verified.is_ok() && is_whole(&entry, Keeping::OwnCopy))
+            Ok(verified.is_ok() && is_whole(&entry, HoldLocation::OwnCopy))
         };
         self.blocking(verify).await.unwrap_or(false)
     }
@@ -107,7 +107,9 @@ impl Store {
                     .filter_map(|it| inner.entry(*it))
                     .filter(is_trusted)
                 {
-                    if inner.drop_damaged(&entry).is_err() || !is_whole(&entry, Keeping::OwnCopy) {
+                    if inner.drop_damaged(&entry).is_err()
+                        || !is_whole(&entry, HoldLocation::OwnCopy)
+                    {
                         inner.catalog().set_secured(entry.task, false);
                     }
                     entry.close_idle();
@@ -120,7 +122,7 @@ impl Store {
         }
     }
 
-    async fn whole_entry(&self, task: TaskId, how: Keeping) -> Result<Arc<Entry>, HoldError> {
+    async fn whole_entry(&self, task: TaskId, how: HoldLocation) -> Result<Arc<Entry>, HoldError> {
         let entry = self.inner().entry(task).filter(|it| it.is_complete());
         let entry = entry.ok_or(HoldError::Missing(task))?;
         if entry.is_loose() {
@@ -144,7 +146,7 @@ impl Store {
             // Its last blocks may wait for a writer.
             self.try_flush().await?;
         }
-        let must_copy = |it: Custody| how == Keeping::OwnCopy || !it.is_reference();
+        let must_copy = |it: OutsideMode| how == HoldLocation::OwnCopy || !it.is_reference();
         if entry.custody().is_some_and(must_copy) && !self.copy_outside(task).await {
             return Err(HoldError::NoRoom);
         }
@@ -179,8 +181,9 @@ impl Store {
     }
 }
 
-pub(super) fn is_whole(entry: &Entry, how: Keeping) -> bool {
-    let may_refer = how == Keeping::MayRefer && entry.custody().is_some_and(Custody::is_reference);
+pub(super) fn is_whole(entry: &Entry, how: HoldLocation) -> bool {
+    let may_refer =
+        how == HoldLocation::MayRefer && entry.custody().is_some_and(OutsideMode::is_reference);
     let progress = if may_refer {
         entry.held()
     } else {
@@ -291,7 +294,7 @@ impl Inner {
         let _no_hold_ends = self.holds.changing();
         let (mut changes, mut listed) = (Changes::default(), Vec::new());
         for entry in entries {
-            if is_whole(entry, Keeping::MayRefer) && self.catalog().is_held(entry.task) {
+            if is_whole(entry, HoldLocation::MayRefer) && self.catalog().is_held(entry.task) {
                 changes.removed.push(entry.task);
                 changes.tasks.push(entry.spare_row(self.batches(entry)?));
                 listed.push(entry);
@@ -313,7 +316,7 @@ impl Inner {
     fn note_secured(&self, entry: &Entry) {
         let mut catalog = self.catalog();
         let is_current = catalog.peek(entry.task, |it| it.generation) == Some(entry.generation);
-        if is_current && is_whole(entry, Keeping::OwnCopy) {
+        if is_current && is_whole(entry, HoldLocation::OwnCopy) {
             catalog.set_secured(entry.task, true);
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use dfnode_tracker::TaskId;
 
 use crate::Store;
-use crate::catalog::Against;
+use crate::catalog::ProtectedFrom;
 use crate::inner::Inner;
 
 /// Holds tasks of one store until it is dropped. They need not be in the store yet.
@@ -19,12 +19,12 @@ pub struct UnsavedHold {
     inner: Option<Arc<Inner>>,
     /// A set would need much more memory. Each entry counts in the catalog, and duplicates go before the list grows.
     tasks: Vec<TaskId>,
-    against: Against,
+    against: ProtectedFrom,
 }
 
 impl UnsavedHold {
     /// Holds nothing yet.
-    pub const fn new(against: Against) -> Self {
+    pub const fn new(against: ProtectedFrom) -> Self {
         Self {
             inner: None,
             tasks: Vec::new(),
@@ -33,7 +33,7 @@ impl UnsavedHold {
     }
 
     /// Holds one task.
-    pub fn of(store: &Store, task: TaskId, against: Against) -> Self {
+    pub fn of(store: &Store, task: TaskId, against: ProtectedFrom) -> Self {
         let mut hold = Self::new(against);
         hold.add(store, task);
         hold
@@ -91,7 +91,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store = open(folder.path()).store;
         let tasks = [1, 2, 3].map(|byte| TaskId::from_bytes([byte; 32]));
-        let mut hold = UnsavedHold::new(Against::Removal);
+        let mut hold = UnsavedHold::new(ProtectedFrom::Removal);
         for task in tasks.iter().cycle().take(1000) {
             hold.add(&store, *task);
         }

@@ -20,10 +20,10 @@ use redb::{
 use tracing::warn;
 
 use self::database::Database;
-use super::backlog::Backlog;
 use super::record::{
     BegunBlock, BegunRecord, Record, SpareCopyRecord, TaskRecord, Unreadable, frame, unframe,
 };
+use crate::recovery::backlog::Backlog;
 
 const INDEX_FILE: &str = "index.redb";
 /// A damaged index is kept under this name for diagnosis.
@@ -415,14 +415,14 @@ impl Indexed {
 }
 
 /// A signed batch and the number that it was stored under.
-pub(super) type Numbered = (u64, Result<SignedBatch, Unreadable>);
+pub(super) type NumberedBatch = (u64, Result<SignedBatch, Unreadable>);
 
 /// Assembles a task from its records. Any record of a newer version makes the whole task unreadable.
 pub(super) fn indexed(
     task: TaskId,
     record: &[u8],
     holds: &[u8],
-    batches: Vec<Numbered>,
+    batches: Vec<NumberedBatch>,
 ) -> Result<Indexed, Unreadable> {
     let record = unframe::<TaskRecord>(record);
     let holds = unframe::<Holds>(holds);

@@ -8,7 +8,7 @@ use redb::{ReadTransaction, ReadableDatabase as _, ReadableTable as _};
 use tracing::warn;
 
 use super::{BATCHES, Changes, HAVE, Index, IndexError, Indexed, TASKS, guarded, indexed};
-use crate::files::unlink;
+use crate::blocks::files::unlink;
 use crate::record::unframe;
 
 const SPARE_FILE: &str = "holds.index";

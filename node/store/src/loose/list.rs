@@ -8,9 +8,9 @@ use dfnode_tracker::TaskId;
 
 /// The loose files, the last used at the back. Some may have been removed.
 #[derive(Default)]
-pub(crate) struct LooseFiles(pub(super) Mutex<VecDeque<Listed>>);
+pub(crate) struct LooseFiles(pub(super) Mutex<VecDeque<LooseFile>>);
 
-pub(super) struct Listed {
+pub(super) struct LooseFile {
     pub(super) task: TaskId,
     pub(super) bytes: u64,
     pub(super) used: Now,

@@ -10,7 +10,7 @@
 //! that has left a request unanswered gets only 50 ms for those of the next 10 s. A node keeps 16,384 notes of its own,
 //! and as many for others.
 
-pub mod book;
+pub mod store;
 
 use std::cmp::Reverse;
 use std::time::Duration;

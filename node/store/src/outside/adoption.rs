@@ -14,8 +14,8 @@ use dfnode_tracker::{BlockDigest, BlockIndex, Digest, Layout, Meta, SignedBatch,
 use rustix::fs::{FileType, OFlags, fcntl_getfl};
 
 use super::{Descriptor, HashedFile, record};
-use crate::entry::{Custody, Entry, Untouched};
-use crate::files::read_range;
+use crate::blocks::files::read_range;
+use crate::entry::{Entry, FileFingerprint, OutsideMode};
 use crate::inner::Inner;
 use crate::whole_digest::Algorithm;
 use crate::{About, Store, StoredTask};
@@ -62,19 +62,19 @@ impl Refusal {
 
 /// A file that has a strong digest.
 #[derive(Debug)]
-pub struct Whole(HashedFile);
+pub struct DigestedFile(HashedFile);
 
 /// A file with the blocks that match those of a stored task.
 #[derive(Debug)]
-pub struct Matched {
+pub struct MatchedFile {
     file: File,
     generation: u64,
     digests: BTreeMap<BlockIndex, BlockDigest>,
     /// How a draft looked before it was read.
-    draft: Option<Untouched>,
+    draft: Option<FileFingerprint>,
 }
 
-impl Matched {
+impl MatchedFile {
     /// Whether it is a draft, and the task has at least as many blocks in another outside file. Blocks briefly.
     fn is_no_gain(&self, entry: &Entry) -> bool {
         let Some(draft) = self.draft else {
@@ -82,14 +82,14 @@ impl Matched {
         };
         let present = entry.outside_file().and_then(|it| it.metadata().ok());
         let is_same = entry.resumable() == Some(draft)
-            || present.is_some_and(|it| Untouched::of(&it) == draft);
+            || present.is_some_and(|it| FileFingerprint::of(&it) == draft);
         let mut outside = entry.held().written;
         outside.subtract(&entry.progress.borrow().written);
         !is_same && outside.len() as usize >= self.digests.len()
     }
 }
 
-impl Whole {
+impl DigestedFile {
     /// Whether nobody can make other content with this digest.
     pub const fn is_strong(digest: &Digest) -> bool {
         matches!(digest, Digest::Sha256(_) | Digest::Blake3(_))
@@ -172,7 +172,7 @@ impl Store {
         (task, meta): (TaskId, &Meta),
         mut file: File,
         is_draft: bool,
-    ) -> Result<Matched, Refusal> {
+    ) -> Result<MatchedFile, Refusal> {
         let signed = self.signed(task).await;
         let signed = signed.filter(|(entry, _)| entry.meta().is_same_version(meta));
         let (entry, signed) = signed.ok_or(Refusal::NoDigest)?;
@@ -212,11 +212,11 @@ impl Store {
         if digests.is_empty() {
             return Err(Refusal::Differs);
         }
-        Ok(Matched {
+        Ok(MatchedFile {
             file,
             generation: entry.generation,
             digests,
-            draft: is_draft.then(|| Untouched::of(&found)),
+            draft: is_draft.then(|| FileFingerprint::of(&found)),
         })
     }
 
@@ -228,7 +228,7 @@ impl Store {
     pub fn add_output(
         &self,
         (task, meta, about): (TaskId, Meta, About),
-        Whole(file): Whole,
+        DigestedFile(file): DigestedFile,
         signer: dfnode_gossip::PeerId,
         sign: impl Fn(&[u8]) -> [u8; 64],
     ) -> Result<StoredTask, Refusal> {
@@ -247,7 +247,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`Refusal`].
-    pub fn adopt(&self, task: TaskId, found: Matched) -> Result<StoredTask, Refusal> {
+    pub fn adopt(&self, task: TaskId, found: MatchedFile) -> Result<StoredTask, Refusal> {
         let inner = self.inner();
         let entry = inner.entry(task);
         let entry = entry.filter(|it| it.generation == found.generation);
@@ -274,7 +274,7 @@ impl Store {
 
 impl Inner {
     /// Lets a file that matches a whole copy replace it as a reference. Blocking.
-    pub(crate) fn refer_to_match(&self, entry: &Arc<Entry>, found: Matched) {
+    pub(crate) fn refer_to_match(&self, entry: &Arc<Entry>, found: MatchedFile) {
         if entry.generation == found.generation && entry.progress.borrow().is_whole() {
             self.refer(entry, found.file, found.digests);
             self.drop_own_copy(entry);
@@ -288,7 +288,7 @@ impl Inner {
         digests: BTreeMap<BlockIndex, BlockDigest>,
         batches: Vec<SignedBatch>,
     ) -> Result<StoredTask, Refusal> {
-        if !entry.adopt_outside(file, digests, Custody::Kept) {
+        if !entry.adopt_outside(file, digests, OutsideMode::Kept) {
             return Err(Refusal::Busy);
         }
         entry.set_part(true);

@@ -29,13 +29,13 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
-pub use self::adoption::{Matched, Refusal, Whole};
+pub use self::adoption::{DigestedFile, MatchedFile, Refusal};
 pub use self::fallback::Fallback;
 pub use self::holes::fill_holes;
-pub use self::placement::{Invitation, Placement, is_local};
+pub use self::placement::{DraftPermit, Placement, is_local};
 pub use self::reader::Reader;
 pub use self::reference::{HashedFile, OfferError, ShareName};
-use crate::entry::{Custody, Entry};
+use crate::entry::{Entry, OutsideMode};
 
 /// The limit on outputs. Each is looked at every second, and its digests stay in memory.
 /// `get` copies further ones from the cache, and the metric `large_outputs` counts them as `too-many`.
@@ -78,7 +78,7 @@ struct Lists {
 impl Lists {
     fn references(&self) -> impl Iterator<Item = &Arc<Entry>> {
         let all = self.entries.values();
-        all.filter(|entry| entry.custody().is_some_and(Custody::is_reference))
+        all.filter(|entry| entry.custody().is_some_and(OutsideMode::is_reference))
     }
 
     fn reference_count(&self) -> usize {

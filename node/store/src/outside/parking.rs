@@ -10,7 +10,7 @@ use dfnode_base::ambient;
 use dfnode_tracker::BlockIndex;
 
 use super::record;
-use crate::entry::{Custody, Entry};
+use crate::entry::{Entry, OutsideMode};
 use crate::inner::Inner;
 
 /// How long an unused output that cannot be parked stays open on another disk.
@@ -19,7 +19,7 @@ const OTHER_DISK_IDLE_MS: u64 = 5 * 60 * 1000;
 impl Inner {
     /// Closes a finished output on another disk, if the node can open it again. Blocking.
     pub(super) fn park(&self, entry: &Entry) {
-        if entry.custody() != Some(Custody::Kept) || !self.is_on_other_disk(entry) {
+        if entry.custody() != Some(OutsideMode::Kept) || !self.is_on_other_disk(entry) {
             return;
         }
         let Some(output) = entry.outside_files().pop().filter(|it| !it.is_unreachable) else {

@@ -50,22 +50,22 @@ const SECTOR_BYTES: u64 = 512;
 const MAX_CLOSE_WAITS: u32 = 1000;
 
 /// The right to offer a draft for one version of a task.
-pub struct Invitation {
+pub struct DraftPermit {
     pub(super) inner: Arc<Inner>,
     pub(super) entry: Arc<Entry>,
 }
 
 /// A draft that its caller is waiting for. Unless it is [kept](Self::keep), the cache takes its blocks back.
 #[derive(Debug)]
-pub struct Placement(Invitation);
+pub struct Placement(DraftPermit);
 
-impl fmt::Debug for Invitation {
+impl fmt::Debug for DraftPermit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Invitation({})", self.entry.task)
     }
 }
 
-impl Drop for Invitation {
+impl Drop for DraftPermit {
     fn drop(&mut self) {
         self.entry.note_draft_answer();
         self.entry.wake_readers();
@@ -81,7 +81,7 @@ impl Store {
     }
 }
 
-impl Invitation {
+impl DraftPermit {
     /// Directs the task's further blocks into `draft`, until the placement is sealed or a second reader comes.
     ///
     /// # Errors

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use dfnode_tracker::{BlockIndex, Meta, TaskId, VersionId};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::Invitation;
+use super::DraftPermit;
 use super::fallback::Fallback;
+use crate::blocks::writer::{Job, Part};
 use crate::entry::Entry;
 use crate::inner::Inner;
-use crate::writer::{Job, Part};
 use crate::{Progress, Store};
 
 /// Smaller outputs are copies of the cache file.
@@ -135,7 +135,7 @@ impl Reader {
     /// Lets this reader offer a draft. Call it only for a caller that may read all of the version.
     ///
     /// Returns `None` for a small file that has room in the cache, and one of unknown length.
-    pub fn invite(&self, meta: &Meta, is_enabled: bool) -> Option<Result<Invitation, Fallback>> {
+    pub fn invite(&self, meta: &Meta, is_enabled: bool) -> Option<Result<DraftPermit, Fallback>> {
         let entry = self.store.inner().entry(self.task);
         let needs_draft = entry.is_some_and(|it| it.awaits_draft() || it.resumable().is_some());
         (meta.layout.length()? >= MIN_OUTPUT_BYTES || needs_draft).then(|| {
@@ -144,14 +144,14 @@ impl Reader {
         })
     }
 
-    pub(crate) fn invitation(&self, version: VersionId) -> Result<Invitation, Fallback> {
+    pub(crate) fn invitation(&self, version: VersionId) -> Result<DraftPermit, Fallback> {
         let inner = Arc::clone(self.store.inner());
         let entry = inner.version(self.task, version);
         let entry = entry.ok_or(Fallback::Unfinished)?;
         if !inner.takes_draft(&entry) {
             return Err(Fallback::Cached);
         }
-        Ok(Invitation { inner, entry })
+        Ok(DraftPermit { inner, entry })
     }
 
     /// Makes sure that the outside blocks in `range` are on their way into the task's own file, which must have space

@@ -23,9 +23,9 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 use tracing::{debug, info, warn};
 
 use super::identity::{Identity, may_be_planted};
+use crate::blocks::files::{current_path, own_path, unlink};
 use crate::containerd::layout::finished_path;
-use crate::entry::{Custody, Digests, Entry, MAX_TWINS};
-use crate::files::{current_path, own_path, unlink};
+use crate::entry::{Digests, Entry, MAX_TWINS, OutsideMode};
 use crate::index::Indexed;
 use crate::inner::Inner;
 
@@ -90,7 +90,7 @@ fn write(entry: &Entry, file: &File, [record, of_identity, link]: &Record) -> io
         save(of_identity, &identity)?;
     }
     let mut path = path.into_os_string().into_vec();
-    if entry.custody().is_some_and(Custody::is_reference) {
+    if entry.custody().is_some_and(OutsideMode::is_reference) {
         path = [REFERENCE_MARK, &path].concat();
     }
     // When the mount namespace of the file's opener ends, the path loses the part above its mount.
@@ -271,10 +271,10 @@ pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
 }
 
 /// The path in a record, and what the store does with that file.
-fn path_of(text: &[u8]) -> (PathBuf, Custody) {
+fn path_of(text: &[u8]) -> (PathBuf, OutsideMode) {
     let (path, custody) = match text.strip_prefix(REFERENCE_MARK) {
-        Some(path) => (path, Custody::Referenced),
-        None => (text, Custody::Kept),
+        Some(path) => (path, OutsideMode::Referenced),
+        None => (text, OutsideMode::Kept),
     };
     (OsString::from_vec(path.to_vec()).into(), custody)
 }

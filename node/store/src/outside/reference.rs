@@ -31,8 +31,8 @@ use dfnode_tracker::{
 };
 
 use super::{record, within_descriptors};
-use crate::entry::{Custody, Entry};
-use crate::files::{current_path, read_range, unlink};
+use crate::blocks::files::{current_path, read_range, unlink};
+use crate::entry::{Entry, OutsideMode};
 use crate::inner::Inner;
 use crate::whole_digest::{Algorithm, Hasher};
 use crate::{About, ReserveError, Store, StoredTask};
@@ -321,7 +321,7 @@ impl Store {
     #[doc(hidden)]
     pub fn awaits_room(&self, task: TaskId) -> bool {
         let entry = self.inner().outside.entry(task);
-        entry.is_some_and(|it| it.custody() == Some(Custody::Released) && it.is_part())
+        entry.is_some_and(|it| it.custody() == Some(OutsideMode::Released) && it.is_part())
     }
 
     /// Whether some of a task's blocks may lie in an outside file.
@@ -380,7 +380,7 @@ impl Inner {
         file: File,
         digests: BTreeMap<BlockIndex, BlockDigest>,
     ) {
-        if entry.adopt_outside(file, digests, Custody::Referenced) {
+        if entry.adopt_outside(file, digests, OutsideMode::Referenced) {
             record::update(entry);
             entry.close_idle();
             self.outside.add(entry);
@@ -404,7 +404,7 @@ impl Inner {
         if lists.readers.contains_key(&task) || is_needed || !entry.rely_on_outside() {
             return;
         }
-        if entry.custody().is_some_and(Custody::is_reference) {
+        if entry.custody().is_some_and(OutsideMode::is_reference) {
             catalog.exempt(task);
         }
         drop(catalog);

@@ -19,10 +19,10 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::reader::MIN_LARGE_BYTES;
+use crate::blocks::writer::{Job, Part};
 use crate::entry::{BlockLocation, Entry};
 use crate::inner::Inner;
-use crate::writer::{Job, Part};
-use crate::{ReserveError, Wanted, WriteFailure};
+use crate::{ReservationNeeds, ReserveError, WriteFailure};
 
 /// A smaller draft is not preallocated, and so cannot be accepted.
 const MIN_DRAFT_BYTES: u64 = 1024 * 1024;
@@ -37,13 +37,13 @@ impl Inner {
     pub(crate) fn admit_for(
         self: &Arc<Self>,
         entry: &Arc<Entry>,
-        wanted: Wanted,
+        wanted: ReservationNeeds,
     ) -> Result<(), ReserveError> {
         let length = entry.whole_bytes();
         match wanted {
-            Wanted::Part(bytes) => return self.admit(entry, Some(bytes)),
-            Wanted::Output if self.may_get_draft(entry) => {}
-            Wanted::Output | Wanted::Whole => return self.admit(entry, None),
+            ReservationNeeds::Part(bytes) => return self.admit(entry, Some(bytes)),
+            ReservationNeeds::Output if self.may_get_draft(entry) => {}
+            ReservationNeeds::Output | ReservationNeeds::Whole => return self.admit(entry, None),
         }
         // A second copy beyond the quota could take the room of the caller's next output.
         let is_small = length < MIN_LARGE_BYTES && length <= self.limits_for(entry).cache_bytes;

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::record;
-use crate::entry::{BlockLocation, Custody, Entry};
+use crate::entry::{BlockLocation, Entry, OutsideMode};
 use crate::inner::Inner;
 use crate::{About, Store, WriteFailure};
 
@@ -47,7 +47,7 @@ impl Store {
         let orphans = spawn_blocking(move || inner.check_outside()).await;
         for entry in orphans.unwrap_or_default() {
             let is_gone = !entry.has_empty_outside()
-                && (entry.custody() != Some(Custody::Abandoned) || !has_name(&entry))
+                && (entry.custody() != Some(OutsideMode::Abandoned) || !has_name(&entry))
                 && !entry.outside_files().iter().any(|it| it.is_changed);
             let is_protected = self.inner().catalog().is_protected(entry.task);
             let is_taken = if is_protected {
@@ -164,7 +164,8 @@ impl Store {
     pub async fn recall_drafts(&self) {
         self.copy_deleted().await;
         let entries = self.inner().outside_entries();
-        let is_draft = |custody: Custody| custody != Custody::Kept && !custody.is_reference();
+        let is_draft =
+            |custody: OutsideMode| custody != OutsideMode::Kept && !custody.is_reference();
         let drafts = entries
             .iter()
             .filter(|entry| entry.custody().is_some_and(is_draft))
@@ -224,8 +225,8 @@ impl Inner {
     /// finds that out. Blocking.
     fn check_rewritten(&self, entry: &Arc<Entry>) {
         let is_watched = match entry.custody() {
-            Some(Custody::Referenced) => self.catalog().is_held(entry.task),
-            custody => custody == Some(Custody::Kept) && entry.is_complete(),
+            Some(OutsideMode::Referenced) => self.catalog().is_held(entry.task),
+            custody => custody == Some(OutsideMode::Kept) && entry.is_complete(),
         };
         if !is_watched {
             return;
@@ -247,7 +248,7 @@ impl Inner {
         let (mut orphans, mut kept) = (Vec::new(), Vec::new());
         for entry in self.outside_entries() {
             self.check_rewritten(&entry);
-            if entry.custody() == Some(Custody::Referenced) {
+            if entry.custody() == Some(OutsideMode::Referenced) {
                 if !entry.is_outside_deleted() {
                     if entry
                         .outside_files()
@@ -264,7 +265,7 @@ impl Inner {
                 }
                 entry.release_reference();
             }
-            if entry.custody() == Some(Custody::Released) && !self.is_worth_copying(&entry) {
+            if entry.custody() == Some(OutsideMode::Released) && !self.is_worth_copying(&entry) {
                 self.evict_outside(&entry);
             }
             if entry.has_empty_outside() && self.catalog().is_protected(entry.task) {
@@ -273,23 +274,26 @@ impl Inner {
                 continue;
             }
             self.let_go(&entry);
-            let is_deleted = entry.custody() == Some(Custody::Kept) && entry.is_outside_deleted();
-            if entry.custody() == Some(Custody::Kept) && !is_deleted {
+            let is_deleted =
+                entry.custody() == Some(OutsideMode::Kept) && entry.is_outside_deleted();
+            if entry.custody() == Some(OutsideMode::Kept) && !is_deleted {
                 self.drop_early_blocks(&entry);
             }
             let is_held = self.catalog().is_held(entry.task);
             let mut lists = self.outside.lock();
             match entry.custody() {
                 None => lists.entries.retain(|_, one| !Arc::ptr_eq(one, &entry)),
-                Some(Custody::Placing | Custody::Sealed | Custody::Referenced) => {}
-                Some(Custody::Released) if is_held => orphans.push(entry),
+                Some(OutsideMode::Placing | OutsideMode::Sealed | OutsideMode::Referenced) => {}
+                Some(OutsideMode::Released) if is_held => orphans.push(entry),
                 // Readers recall what they need, within their own reservation.
                 Some(_) if lists.readers.contains_key(&entry.task) => {}
-                Some(Custody::Kept) if !is_deleted => {
+                Some(OutsideMode::Kept) if !is_deleted => {
                     self.release_reservation(&entry);
                     kept.push(entry);
                 }
-                Some(Custody::Kept | Custody::Abandoned | Custody::Released) => orphans.push(entry),
+                Some(OutsideMode::Kept | OutsideMode::Abandoned | OutsideMode::Released) => {
+                    orphans.push(entry)
+                }
             }
         }
         for entry in &kept {
@@ -361,7 +365,7 @@ impl Inner {
             return true;
         }
         let fits = entry.whole_bytes() <= self.limits_for(entry).cache_bytes
-            || entry.custody() == Some(Custody::Abandoned);
+            || entry.custody() == Some(OutsideMode::Abandoned);
         let is_writable = entry.progress.borrow().failure.is_none();
         is_writable && fits && (!entry.is_part() || self.admit(entry, None).is_ok())
     }
@@ -369,7 +373,7 @@ impl Inner {
     /// Ends an outside file whose content the cache cannot take. A draft that has a name may be offered again, so its
     /// digests stay. Blocking.
     fn give_up(&self, entry: &Arc<Entry>) {
-        if entry.custody() == Some(Custody::Abandoned) && has_name(entry) {
+        if entry.custody() == Some(OutsideMode::Abandoned) && has_name(entry) {
             self.forget_output(entry);
         } else {
             self.evict_outside(entry);

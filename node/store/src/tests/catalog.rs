@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::catalog::Catalog;
 use crate::entry::Entry;
-use crate::newer::NewerTask;
+use crate::recovery::newer_tasks::NewerTask;
 
 /// Larger than a small file, smaller than a large one.
 const QUOTA: u64 = 3 * SIXTEEN;

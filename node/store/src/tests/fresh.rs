@@ -7,7 +7,7 @@ use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES};
 
 use super::audit::true_batch;
 use super::*;
-use crate::committer::MAX_DEFERRED;
+use crate::blocks::committer::MAX_DEFERRED;
 use crate::entry::Entry;
 
 #[derive(Debug, PartialEq, Eq)]

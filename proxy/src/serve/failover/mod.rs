@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError, Wait};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
-use dfnode_node::store::{Handover, WORTH_BYTES};
+use dfnode_node::store::{ClientWriteGuard, WORTH_BYTES};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, VersionId};
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -77,7 +77,7 @@ pub(crate) struct FailoverBody {
     retry: Retry,
     /// Present if the response is the whole file.
     whole: Option<Box<WholeFile>>,
-    handover: Handover,
+    handover: ClientWriteGuard,
 }
 
 /// The data needed to request the content again, from the upstream or the node.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_node::get::GetError;
-use dfnode_node::hooks::{Hold, HoldError, HoldKind, Keeping};
+use dfnode_node::hooks::{Hold, HoldError, HoldKind, HoldLocation};
 use dfnode_node::ops::OpError;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -99,7 +99,7 @@ impl TemporaryHold {
             .map_err(|_| OpError::stopping())?
             .map_err(failed)?;
         hooks
-            .secure(&tasks, Keeping::MayRefer)
+            .secure(&tasks, HoldLocation::MayRefer)
             .await
             .map_err(failed)?;
         Ok(own)

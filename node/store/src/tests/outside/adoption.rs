@@ -1,7 +1,7 @@
 //! Files that a caller has already, and outputs on other disks.
 
 use super::*;
-use crate::outside::{Refusal, Whole};
+use crate::outside::{DigestedFile, Refusal};
 
 impl Scene {
     /// Keeps the digests of `blocks`, as a restart does that cannot open the output.
@@ -29,8 +29,9 @@ async fn only_a_strong_digest_admits_a_file() {
     let scene = Scene::new();
     let path = scene.folder.path().join("model");
     fs::write(&path, scene.whole()).unwrap();
-    let verify =
-        async |digest| Whole::verify(File::open(&path).unwrap(), &digest, scene.meta.layout).await;
+    let verify = async |digest| {
+        DigestedFile::verify(File::open(&path).unwrap(), &digest, scene.meta.layout).await
+    };
     let md5 = Digest::Md5(<md5::Md5 as md5::Digest>::digest(scene.whole()).into());
     assert_eq!(verify(md5).await.err(), Some(Refusal::NoDigest));
     assert_eq!(

@@ -102,7 +102,7 @@ async fn a_copy_stays_if_the_file_differs() {
 async fn a_held_layer_keeps_its_copy() {
     let scene = Scene::new();
     let (layer, _) = scene.pull(16).await;
-    let _hold = UnsavedHold::of(&scene.store, layer.task, Against::Eviction);
+    let _hold = UnsavedHold::of(&scene.store, layer.task, ProtectedFrom::Eviction);
     scene.look().await;
     assert!(!scene.store.has_outside(layer.task));
 }

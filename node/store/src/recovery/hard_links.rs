@@ -12,29 +12,29 @@ use dfnode_tracker::BlockSet;
 use rustix::fs::{Mode, OFlags};
 use tracing::{info, warn};
 
-use super::entry::Digests;
-use super::files::read_range;
-use super::index::Indexed;
-use super::inner::Inner;
+use crate::blocks::files::read_range;
+use crate::entry::Digests;
+use crate::index::Indexed;
+use crate::inner::Inner;
 
 /// The unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks).
 const SECTOR_BYTES: u64 = 512;
 
 /// The name that the cache file at `path` has if it is lent.
-pub(super) fn lent_path(path: &Path) -> PathBuf {
+pub(crate) fn lent_path(path: &Path) -> PathBuf {
     let generation = path.extension().unwrap_or_default();
     path.with_extension(format!("lent.{}", generation.display()))
 }
 
 /// Whether `path` is the name of a lent file.
-pub(super) fn is_lent(path: &Path) -> bool {
+pub(crate) fn is_lent(path: &Path) -> bool {
     path.with_extension("").extension() == Some("lent".as_ref())
 }
 
 /// Fills the task's own file at `path` from its lent file, and reduces `found` to the blocks that it then has.
 ///
 /// The caller removes the link afterwards, so an interrupted copy continues at the next start. Blocking.
-pub(super) fn copy_back(inner: &Inner, path: &Path, found: &mut Indexed) {
+pub(crate) fn copy_back(inner: &Inner, path: &Path, found: &mut Indexed) {
     let (task, url) = (found.task, found.record.about.url.clone());
     info!(task = %task.short(), url, "copying a cached file that is hard-linked to an output; the output stays as it is");
     let mut kept = BlockSet::new();

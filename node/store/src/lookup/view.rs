@@ -2,7 +2,7 @@
 
 use dfnode_tracker::{BlockSet, Meta, SignedBatch, TaskId};
 
-use super::{About, WriteFailure};
+use crate::{About, WriteFailure};
 
 /// A task as it was found on disk.
 #[derive(Debug, Clone)]

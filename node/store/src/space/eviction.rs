@@ -8,16 +8,16 @@ use dfnode_base::limits::ByteSize;
 use dfnode_tracker::TaskId;
 use tracing::{debug, info};
 
-use super::StoreEvent;
-use super::error::ReserveError;
-use super::inner::Inner;
+use crate::StoreEvent;
+use crate::error::ReserveError;
+use crate::inner::Inner;
 
 /// A task counts as in use for this long after its last caller, because other hosts pull the same image a little later.
 const IDLE_AFTER_MS: u64 = 15_000;
 
 impl Inner {
     /// Evicts tasks beyond the quota. Growing streams and files that were in use can push the store over it.
-    pub(super) fn enforce_quota(&self) {
+    pub(crate) fn enforce_quota(&self) {
         let corrected = self.catalog().follow_clock();
         for entry in corrected {
             self.committer.touch(&entry, 0);
@@ -43,7 +43,7 @@ impl Inner {
 
     /// Evicts idle tasks so that callers can write `bytes`, unless that would not be enough. Tasks beyond the quota leave
     /// as soon as the disk has too little to spare. Concurrent calls wait for that too. Blocking.
-    pub(super) fn make_way(&self, bytes: u64) {
+    pub(crate) fn make_way(&self, bytes: u64) {
         let wanted = bytes.saturating_add(self.catalog().unwritten_bytes());
         if self.free_bytes() >= wanted.max(self.config().spare_bytes.unwrap_or(0)) {
             return;
@@ -62,7 +62,7 @@ impl Inner {
 
     /// Evicts tasks until the floor is free and stays so when all reservations are written.
     /// Idle tasks go until `idle_floor` is free too.
-    pub(super) fn enforce_floor(&self, idle_floor: u64) {
+    pub(crate) fn enforce_floor(&self, idle_floor: u64) {
         let _one_at_a_time = self
             .admission
             .lock()
@@ -107,7 +107,7 @@ impl Inner {
     }
 
     /// Evicts unpinned tasks that were last used before `unix_ms`.
-    pub(super) fn evict_unused_since(&self, unix_ms: u64) {
+    pub(crate) fn evict_unused_since(&self, unix_ms: u64) {
         let stale = self.catalog().unused_since(unix_ms);
         for task in stale {
             self.evict(task);
@@ -115,13 +115,13 @@ impl Inner {
     }
 
     /// Evicts the task whose turn it is. Returns whether it did.
-    pub(super) fn evict_one(&self) -> bool {
+    pub(crate) fn evict_one(&self) -> bool {
         let victim = self.catalog().victim();
         victim.and_then(|one| self.evict(one.task)).is_some()
     }
 
     /// Evicts a task unless it has been pinned meanwhile. Returns the bytes that it was charged.
-    pub(super) fn evict(&self, task: TaskId) -> Option<u64> {
+    pub(crate) fn evict(&self, task: TaskId) -> Option<u64> {
         if self.catalog().is_protected(task) {
             return None;
         }

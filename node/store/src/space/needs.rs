@@ -2,7 +2,7 @@
 
 /// What the callers of a task need in the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ReservationNeeds {
     /// The whole version.
     Whole,
     /// So many more bytes.

@@ -81,7 +81,7 @@ impl Progress {
     }
 
     /// The number of bytes written.
-    pub(super) fn written_bytes(&self) -> u64 {
+    pub(crate) fn written_bytes(&self) -> u64 {
         let blocks = u64::from(self.written.len()) * u64::from(self.layout.block_bytes());
         self.layout
             .length()

@@ -8,15 +8,15 @@ use dfnode_tracker::{BlockDigest, BlockIndex, DiskLimit, SignedBatch, TaskId, Ve
 use tokio::sync::oneshot;
 
 use super::congestion::MAX_WAITING_BYTES;
-use super::containerd::new_layers::name_of_new_layer;
-use super::entry::Opening;
 use super::writer::{Job, Part};
-use super::{About, PutError, Store};
+use crate::containerd::new_layers::name_of_new_layer;
+use crate::entry::Opening;
+use crate::{About, PutError, Store};
 
 impl Store {
     /// Stores a verified block, which is readable at once. Never waits; [`Self::write_capacity`] provides backpressure.
     ///
-    /// A block that is there already is replaced, and [`Progress::epoch`](super::Progress::epoch) grows.
+    /// A block that is there already is replaced, and [`Progress::epoch`](crate::Progress::epoch) grows.
     ///
     /// # Errors
     /// If nothing is reserved for this version, or the block does not fit it.

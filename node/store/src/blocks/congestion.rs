@@ -5,10 +5,10 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 use dfnode_tracker::DiskLimit;
 
-use super::entry::FULL_RUN_BYTES;
+use crate::entry::FULL_RUN_BYTES;
 
 /// The queue is full when this many bytes wait. It has caught up at half of that.
-pub(super) const MAX_WAITING_BYTES: i64 = 32 * 1024 * 1024;
+pub(crate) const MAX_WAITING_BYTES: i64 = 32 * 1024 * 1024;
 /// The rate is known once the queue has been full for this long.
 const RATED_AFTER: Duration = Duration::from_millis(250);
 /// It counts as a limit only later, so that equally slow hosts have told their rates before any gives up its reading.
@@ -16,11 +16,11 @@ const REACHED_AFTER: Duration = Duration::from_millis(750);
 
 /// When the queue became full, and the bytes that have left it since.
 #[derive(Debug, Default)]
-pub(super) struct Congestion(Option<(Now, u64)>);
+pub(crate) struct Congestion(Option<(Now, u64)>);
 
 impl Congestion {
     /// Notes that `freed` bytes have left the queue, in which `waiting` bytes remain.
-    pub(super) const fn note(&mut self, now: Now, waiting: i64, freed: u64) {
+    pub(crate) const fn note(&mut self, now: Now, waiting: i64, freed: u64) {
         self.0 = match self.0 {
             None if waiting >= MAX_WAITING_BYTES => Some((now, 0)),
             Some((since, written)) if waiting >= MAX_WAITING_BYTES / 2 => {
@@ -30,7 +30,7 @@ impl Congestion {
         };
     }
 
-    pub(super) fn limit(&self, now: Now) -> Option<DiskLimit> {
+    pub(crate) fn limit(&self, now: Now) -> Option<DiskLimit> {
         let (since, written) = self.0?;
         let took = now.saturating_since(since);
         // The running write may be almost done.

@@ -9,9 +9,9 @@ use dfnode_tracker::eviction::Standing;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::time::Instant;
 
-use super::entry::Opening;
-use super::inner::Inner;
-use super::{About, Portion, ReserveError, SpaceWatches, Store, Wanted, disk_bytes};
+use crate::entry::Opening;
+use crate::inner::Inner;
+use crate::{About, Portion, ReservationNeeds, ReserveError, SpaceWatches, Store, disk_bytes};
 
 /// For how long the store remembers an upload.
 const UPLOAD_MEMORY: Duration = Duration::from_secs(15);
@@ -34,7 +34,7 @@ impl Store {
         meta: &Meta,
         about: About,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
-        self.reserve_for(task, meta, about, Wanted::Whole)
+        self.reserve_for(task, meta, about, ReservationNeeds::Whole)
     }
 
     /// Like [`Self::reserve`], but only for what is `wanted`. Stored blocks are kept even if that fails.
@@ -44,7 +44,7 @@ impl Store {
         task: TaskId,
         meta: &Meta,
         about: About,
-        wanted: Wanted,
+        wanted: ReservationNeeds,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
         let was_loose = self.is_loose(task);
         let (entry, is_new) = self.inner().enter(task, meta, about);
@@ -150,7 +150,7 @@ impl Store {
     }
 
     /// Evicts unpinned tasks that exceed the quota or were idle for
-    /// [`idle_ttl`](super::StoreConfig::idle_ttl). Call this periodically.
+    /// [`idle_ttl`](crate::StoreConfig::idle_ttl). Call this periodically.
     pub fn evict_idle(&self) {
         self.inner()
             .uploads()
@@ -165,7 +165,7 @@ impl Store {
     }
 
     /// Evicts unpinned tasks while the disk has less than
-    /// [`free_floor_bytes`](super::StoreConfig::free_floor_bytes) free, whoever filled it. Blocking.
+    /// [`free_floor_bytes`](crate::StoreConfig::free_floor_bytes) free, whoever filled it. Blocking.
     pub fn evict_to_floor(&self) {
         self.inner().enforce_floor(0);
     }

@@ -10,7 +10,7 @@
 //! the default quota, a file is cached only if its caller's copy fits too, and a small output gets a second copy only
 //! if 64 such pairs would fit.
 //!
-//! Held files do not count against the default quota (`node/store/src/budget.rs`). `--cache-size` is a hard limit
+//! Held files do not count against the default quota (`node/store/src/space/budget.rs`). `--cache-size` is a hard limit
 //! instead, with two exceptions. Held files stay if it shrinks. And if shares exceed their budget, because their files
 //! were deleted, then pins and running downloads may exceed it by that much.
 //!
@@ -21,10 +21,10 @@ use dfnode_base::ambient;
 use dfnode_base::disk::largest_file;
 use dfnode_tracker::TaskId;
 
-use super::StoreConfig;
-use super::catalog::{Candidate, Catalog};
-use super::entry::Entry;
-use super::error::ReserveError;
+use crate::StoreConfig;
+use crate::catalog::{Candidate, Catalog};
+use crate::entry::Entry;
+use crate::error::ReserveError;
 
 /// How long a task beyond the quota is kept after its last use, so that it can be served to peers that started later.
 const GRACE_PERIOD_MS: u64 = 60_000;
@@ -32,7 +32,7 @@ const GRACE_PERIOD_MS: u64 = 60_000;
 impl Catalog {
     /// Picks a task to evict whose grace period is over: one that exceeds the quota on its own or, if the other
     /// evictable tasks exceed `room`, the next in order. A disk that `is_crowded` allows no grace period.
-    pub(super) fn victim_beyond(&self, room: u64, is_crowded: bool) -> Option<TaskId> {
+    pub(crate) fn victim_beyond(&self, room: u64, is_crowded: bool) -> Option<TaskId> {
         let oldest = ambient::unix_millis().saturating_sub(GRACE_PERIOD_MS);
         // The grace period restarts with the node, because interrupted downloads will resume.
         let is_stale = |one: &Candidate| is_crowded || one.used_at_ms.max(self.opened_ms) <= oldest;
@@ -47,7 +47,7 @@ impl Catalog {
 
     /// Whether a task of `bytes` would fit, given `free` disk space. For a fully reserved task, the disk only has to
     /// hold the unwritten bytes.
-    pub(super) fn would_fit(
+    pub(crate) fn would_fit(
         &self,
         config: &StoreConfig,
         task: Option<TaskId>,
@@ -71,7 +71,7 @@ impl Catalog {
     }
 
     /// Whether `need` more bytes fit without evicting anything, now or later.
-    pub(super) fn has_spare_room(&self, config: &StoreConfig, need: u64, free: u64) -> bool {
+    pub(crate) fn has_spare_room(&self, config: &StoreConfig, need: u64, free: u64) -> bool {
         need <= config.cache_bytes.saturating_sub(self.used_bytes())
             && free >= self.wanted_free(config, need)
     }
@@ -139,7 +139,7 @@ impl Catalog {
         wanted.saturating_add(copies)
     }
 
-    pub(super) fn try_reserve(
+    pub(crate) fn try_reserve(
         &mut self,
         config: &StoreConfig,
         entry: &Entry,
@@ -186,7 +186,7 @@ impl Catalog {
 }
 
 /// The decision on a request for space.
-pub(super) enum SpaceDecision {
+pub(crate) enum SpaceDecision {
     Enough,
     Evict(TaskId),
     None(ReserveError),

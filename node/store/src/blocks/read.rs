@@ -11,9 +11,9 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 use tokio::sync::watch;
 
-use super::entry::{BlockLocation, Opening};
 use super::files::is_unusable;
-use super::{Progress, ReadError, Store};
+use crate::entry::{BlockLocation, Opening};
+use crate::{Progress, ReadError, Store};
 
 impl Store {
     /// Reads a block from memory or disk.

@@ -15,11 +15,11 @@ use rustix::io::Errno;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::entry::Entry;
-use super::error::ReserveError;
-use super::index::Changes;
-use super::inner::Inner;
 use super::progress::WriteFailure;
+use crate::entry::Entry;
+use crate::error::ReserveError;
+use crate::index::Changes;
+use crate::inner::Inner;
 
 /// The longest delay between a write and the start of its commit.
 const MAX_BEHIND: Duration = Duration::from_secs(1);
@@ -28,22 +28,22 @@ const MAX_BEHIND_BYTES: u64 = 64 * 1024 * 1024;
 /// The retry delay after a failed commit.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The limit on files that wait for their sync, each of which takes memory. Beyond it, the oldest are synced.
-pub(super) const MAX_DEFERRED: usize = 1024;
+pub(crate) const MAX_DEFERRED: usize = 1024;
 
 /// Collects the work for the next commit.
-pub(super) struct Committer {
-    work: Mutex<Work>,
+pub(crate) struct Committer {
+    work: Mutex<PendingCommit>,
     /// Fresh files that lack only their sync, by generation and thus by age. Never locked together with `work`.
     deferred: Mutex<BTreeMap<u64, Arc<Entry>>>,
     wake: Condvar,
-    served: watch::Sender<Served>,
+    served: watch::Sender<LastCommit>,
 }
 
 /// The number of the last request for which a commit has ended, and how it ended.
-pub(super) type Served = (u64, Result<(), ErrorKind>);
+pub(crate) type LastCommit = (u64, Result<(), ErrorKind>);
 
 #[derive(Default)]
-struct Work {
+struct PendingCommit {
     /// Keyed by generation, so that a late write to a removed version cannot displace its successor.
     dirty: BTreeMap<u64, Arc<Entry>>,
     removals: Vec<TaskId>,
@@ -53,7 +53,7 @@ struct Work {
     stop: bool,
 }
 
-impl Work {
+impl PendingCommit {
     const fn is_requested(&self) -> bool {
         self.stop || self.asked > self.begun
     }
@@ -68,16 +68,16 @@ impl Work {
 }
 
 impl Committer {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
-            work: Mutex::new(Work::default()),
+            work: Mutex::new(PendingCommit::default()),
             deferred: Mutex::default(),
             wake: Condvar::new(),
             served: watch::Sender::new((0, Ok(()))),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Work> {
+    fn lock(&self) -> MutexGuard<'_, PendingCommit> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -86,12 +86,12 @@ impl Committer {
     }
 
     /// Commits a task once it is no longer fresh. Call it on the committer's thread, or before that starts.
-    pub(super) fn defer(&self, entry: &Arc<Entry>) {
+    pub(crate) fn defer(&self, entry: &Arc<Entry>) {
         self.deferred().insert(entry.generation, Arc::clone(entry));
     }
 
     /// Adds the deferred files that are due to `work`.
-    fn take_due(&self, work: &mut Work) {
+    fn take_due(&self, work: &mut PendingCommit) {
         let mut deferred = self.deferred();
         let excess = deferred.len().saturating_sub(MAX_DEFERRED);
         for entry in deferred.values().take(excess) {
@@ -102,7 +102,7 @@ impl Committer {
     }
 
     /// Marks a task as changed, with `bytes` newly written to its file.
-    pub(super) fn touch(&self, entry: &Arc<Entry>, bytes: u64) {
+    pub(crate) fn touch(&self, entry: &Arc<Entry>, bytes: u64) {
         let mut work = self.lock();
         let should_notify = work.dirty.is_empty();
         work.bytes += bytes;
@@ -115,13 +115,13 @@ impl Committer {
     }
 
     /// Schedules the removal of a task from the index. Changes made after this call are kept.
-    pub(super) fn schedule_removal(&self, task: TaskId) {
+    pub(crate) fn schedule_removal(&self, task: TaskId) {
         self.lock().removals.push(task);
         self.wake.notify_one();
     }
 
     /// Requests a commit. It has ended once the returned watch reaches the returned number.
-    pub(super) fn ask(&self) -> (u64, watch::Receiver<Served>) {
+    pub(crate) fn ask(&self) -> (u64, watch::Receiver<LastCommit>) {
         let mut work = self.lock();
         work.asked += 1;
         self.wake.notify_one();
@@ -129,13 +129,13 @@ impl Committer {
     }
 
     /// Makes the thread exit after a final commit.
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.lock().stop = true;
         self.wake.notify_one();
     }
 
     /// Returns the work for the next commit. There may be none while files are deferred.
-    fn wait(&self) -> Work {
+    fn wait(&self) -> PendingCommit {
         let may_sleep = self.deferred().is_empty();
         let mut work = self
             .wake
@@ -151,17 +151,17 @@ impl Committer {
         let (asked, stop) = (work.asked, work.stop);
         std::mem::replace(
             &mut *work,
-            Work {
+            PendingCommit {
                 asked,
                 begun: asked,
                 stop,
-                ..Work::default()
+                ..PendingCommit::default()
             },
         )
     }
 
     /// Requeues the work of a failed commit and waits for the retry. Returns `false` if the store is stopping.
-    fn postpone(&self, left: Work) -> bool {
+    fn postpone(&self, left: PendingCommit) -> bool {
         let mut work = self.lock();
         let newer = std::mem::take(&mut work.removals);
         work.removals = left.removals;
@@ -182,7 +182,7 @@ impl Committer {
 }
 
 /// Runs the committer thread until it is stopped.
-pub(super) fn run(inner: &Inner) {
+pub(crate) fn run(inner: &Inner) {
     loop {
         let mut work = inner.committer.wait();
         inner.committer.take_due(&mut work);
@@ -217,7 +217,7 @@ pub(super) fn run(inner: &Inner) {
     }
 }
 
-fn commit(inner: &Inner, work: &Work) -> io::Result<()> {
+fn commit(inner: &Inner, work: &PendingCommit) -> io::Result<()> {
     simulated::check_write(0)?;
     inner.clock.save(&inner.folder);
     let mut taken = Vec::new();

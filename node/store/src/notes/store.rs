@@ -42,7 +42,7 @@ pub type Id = [u8; 32];
 
 /// All notes on this host.
 #[derive(Debug)]
-pub struct Book {
+pub struct NoteStore {
     file: PathBuf,
     /// One for each accepted cluster key, the current one first.
     keys: Vec<[u8; 32]>,
@@ -138,7 +138,7 @@ pub fn from_hex(text: &str) -> Option<Id> {
     blake3::Hash::from_hex(text).ok().map(Into::into)
 }
 
-impl Book {
+impl NoteStore {
     /// The notes in the folder `data`. `keys` has the current key first.
     pub fn new(data: &Path, keys: Vec<[u8; 32]>, metrics: Metrics) -> Self {
         Self {

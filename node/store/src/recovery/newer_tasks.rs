@@ -15,16 +15,16 @@ use std::path::PathBuf;
 const DISK_BLOCK_BYTES: u64 = 512;
 
 /// The files of an unreadable task.
-pub(super) struct NewerTask {
-    pub(super) files: BTreeSet<PathBuf>,
+pub(crate) struct NewerTask {
+    pub(crate) files: BTreeSet<PathBuf>,
     /// Their disk usage. Incomplete files are sparse.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// Their modification time in milliseconds since 1970. It stands in for the unreadable last-use time.
-    pub(super) used_at_ms: u64,
+    pub(crate) used_at_ms: u64,
 }
 
 impl NewerTask {
-    pub(super) fn of(files: BTreeSet<PathBuf>) -> io::Result<Self> {
+    pub(crate) fn of(files: BTreeSet<PathBuf>) -> io::Result<Self> {
         let (mut bytes, mut used_at_ms) = (0, 0);
         for file in &files {
             let found = fs::symlink_metadata(file)?;
@@ -40,7 +40,7 @@ impl NewerTask {
     }
 
     /// The highest generation that names one of the files.
-    pub(super) fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         let generation = |path: &PathBuf| {
             let name = path.extension()?.to_str()?;
             u64::from_str_radix(name, 16).ok()

@@ -18,7 +18,7 @@ fn text(note: Option<Note>) -> String {
 
 #[test]
 fn the_youngest_counts_and_private_notes_stay() {
-    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     let id = book.ids(&NAME).next().unwrap();
     book.write(&NAME, note("own", 200, false));
     assert_eq!(book.for_member(&id), None);
@@ -33,7 +33,7 @@ fn the_youngest_counts_and_private_notes_stay() {
 
 #[test]
 fn the_lists_of_ended_jobs_are_joined() {
-    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     for (job, text) in [(1, "@1 [\"a\"]"), (2, "@2 [\"b\"]")] {
         book.carry(job, vec![JobNote::new(&NAME, note(text, 0, true))], true);
         book.release(job);
@@ -43,7 +43,7 @@ fn the_lists_of_ended_jobs_are_joined() {
 
 #[test]
 fn a_number_outranks_any_age() {
-    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     let id = book.ids(&NAME).next().unwrap();
     for (text, seconds) in [("@9 a", 50), ("@10 b", 100), ("@8 c", 0)] {
         book.keep(id, note(text, seconds, true));
@@ -55,7 +55,7 @@ fn a_number_outranks_any_age() {
 
 #[test]
 fn a_jobs_note_counts_until_a_later_one() {
-    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     book.write(&NAME, note("before", 3000, true));
     book.carry(1, vec![JobNote::new(&NAME, note("job", 2000, true))], true);
     assert_eq!(text(book.find(&NAME).own), "job");
@@ -69,7 +69,7 @@ fn a_jobs_note_counts_until_a_later_one() {
 fn a_note_from_the_future_is_young_only_when_it_arrives() {
     let early = JobNote(to_hex(&NAME), "early".to_owned(), unix_millis() + 3_600_000);
     for (has_just_come, expected) in [(true, "early"), (false, "own")] {
-        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+        let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
         book.write(&NAME, note("own", 100, true));
         book.carry(1, vec![early.clone()], has_just_come);
         assert_eq!(text(book.find(&NAME).own), expected);
@@ -78,7 +78,7 @@ fn a_note_from_the_future_is_young_only_when_it_arrives() {
 
 #[test]
 fn only_a_released_jobs_note_is_displaced() {
-    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     let stored = format!(r#"[["{}","job",1]]"#, "07".repeat(32));
     book.carry(1, serde_json::from_str(&stored).unwrap(), true);
     assert_eq!(book.own().len(), 1);
@@ -96,7 +96,7 @@ fn only_a_released_jobs_note_is_displaced() {
 #[test]
 fn a_flood_spares_what_matters_more() {
     for (old, flood) in [("ordinary", "~bulk"), ("!refusal", "ordinary")] {
-        let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+        let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
         book.write(&NAME, note(old, 1_000_000, true));
         for number in 0..MAX_NOTES {
             let name = blake3::hash(&number.to_le_bytes());
@@ -109,7 +109,7 @@ fn a_flood_spares_what_matters_more() {
 
 #[test]
 fn members_cannot_displace_own_notes() {
-    let book = Book::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
+    let book = NoteStore::new(Path::new("/nowhere"), vec![[1; 32]], Metrics::new());
     book.write(&NAME, note("own", 1_000_000, false));
     for number in 0..=MAX_NOTES {
         let id = blake3::hash(&number.to_le_bytes()).into();
@@ -122,11 +122,11 @@ fn members_cannot_displace_own_notes() {
 #[tokio::test]
 async fn own_notes_outlast_a_restart_with_another_key() {
     let (data, stop) = (tempfile::tempdir().unwrap(), CancellationToken::new());
-    let book = Arc::new(Book::new(data.path(), vec![[1; 32]], Metrics::new()));
+    let book = Arc::new(NoteStore::new(data.path(), vec![[1; 32]], Metrics::new()));
     book.write(&NAME, note("own", 100, false));
     stop.cancel();
     book.save_changes(stop).await;
-    let own = Book::new(data.path(), vec![[2; 32]], Metrics::new())
+    let own = NoteStore::new(data.path(), vec![[2; 32]], Metrics::new())
         .find(&NAME)
         .own;
     assert!(own.is_some_and(|own| own.text == "own" && !own.travels && own.age.as_secs() >= 100));
@@ -135,7 +135,7 @@ async fn own_notes_outlast_a_restart_with_another_key() {
 #[tokio::test]
 async fn saving_in_steps_loses_no_note() {
     let data = tempfile::tempdir().unwrap();
-    let book = Arc::new(Book::new(data.path(), vec![[1; 32]], Metrics::new()));
+    let book = Arc::new(NoteStore::new(data.path(), vec![[1; 32]], Metrics::new()));
     for number in 0..=NOTES_PER_STEP {
         let name: Name = blake3::hash(&number.to_le_bytes()).into();
         book.write(&name, note("own", 0, true));
@@ -155,7 +155,7 @@ fn the_file_keeps_its_format() {
     );
     for (file, expected) in [(file.as_str(), "a"), ("[{", "")] {
         fs::write(data.path().join(FILE), file).unwrap();
-        let found = Book::new(data.path(), vec![[1; 32]], Metrics::new()).find(&NAME);
+        let found = NoteStore::new(data.path(), vec![[1; 32]], Metrics::new()).find(&NAME);
         assert_eq!(text(found.own), expected);
     }
 }

@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
 
-use super::Store;
-use super::inner::Inner;
+use crate::Store;
+use crate::inner::Inner;
 
 /// The disk is measured this often while clients get as many bytes as its margin has.
 const CHECKS_PER_MARGIN: u64 = 16;
@@ -19,7 +19,7 @@ const MIN_UNCHECKED_BYTES: u64 = 1024 * 1024;
 
 /// One response on its way to a client, which may write it to the cache's disk. It does not keep the store open.
 #[derive(Debug, Default)]
-pub struct Handover {
+pub struct ClientWriteGuard {
     store: Weak<Inner>,
     margin_bytes: u64,
     /// Whether files in use may exceed the quota.
@@ -30,9 +30,9 @@ pub struct Handover {
 impl Store {
     /// Begins a response.
     #[doc(hidden)]
-    pub fn handover(&self) -> Handover {
+    pub fn handover(&self) -> ClientWriteGuard {
         let config = self.inner().config();
-        Handover {
+        ClientWriteGuard {
             store: Arc::downgrade(self.inner()),
             margin_bytes: config.margin_bytes(),
             is_elastic: config.spare_bytes.is_some(),
@@ -41,7 +41,7 @@ impl Store {
     }
 }
 
-impl Handover {
+impl ClientWriteGuard {
     /// Sets the task whose file is being read. It stays in use after its download has ended, because the client's copy
     /// still needs room, and evicting an open file frees nothing.
     pub fn read_from(&mut self, task: Option<TaskId>) {
@@ -74,7 +74,7 @@ impl Handover {
     }
 }
 
-impl Drop for Handover {
+impl Drop for ClientWriteGuard {
     fn drop(&mut self) {
         self.read_from(None);
     }

@@ -12,15 +12,15 @@ use dfnode_tracker::{BlockIndex, DiskLimit};
 use tokio::sync::{oneshot, watch};
 
 use super::congestion::Congestion;
-use super::entry::{BlockLocation, Entry, Stamp, Written};
-use super::inner::Inner;
 use super::progress::WriteFailure;
+use crate::entry::{BlockLocation, Entry, Stamp, Written};
+use crate::inner::Inner;
 
 /// Something to write to a task's file.
-pub(super) struct Job {
-    pub(super) entry: Arc<Entry>,
-    pub(super) block: BlockIndex,
-    pub(super) part: Part,
+pub(crate) struct Job {
+    pub(crate) entry: Arc<Entry>,
+    pub(crate) block: BlockIndex,
+    pub(crate) part: Part,
 }
 
 impl Job {
@@ -31,7 +31,7 @@ impl Job {
 }
 
 /// The part of a block to write.
-pub(super) enum Part {
+pub(crate) enum Part {
     /// All of it; the entry has the bytes. Pending blocks that follow it share its write.
     Whole,
     /// Nothing; the block is only hashed for the file's digest, which any number of threads can do at once.
@@ -45,7 +45,7 @@ pub(super) enum Part {
 }
 
 /// The queue of write jobs. Producers bound its length by watching [`WriteQueue::waiting`].
-pub(super) struct WriteQueue {
+pub(crate) struct WriteQueue {
     state: Mutex<State>,
     wake: Condvar,
     /// Every job with a lower ticket is done.
@@ -88,7 +88,7 @@ impl State {
 }
 
 impl WriteQueue {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let state = State {
             jobs: VecDeque::new(),
             in_flight: BTreeSet::new(),
@@ -111,7 +111,7 @@ impl WriteQueue {
     }
 
     /// Queues jobs of one file.
-    pub(super) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
+    pub(crate) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
         let mut state = self.lock();
         let mut needs_writer = false;
         for job in jobs {
@@ -132,38 +132,38 @@ impl WriteQueue {
     }
 
     /// Wakes no writer until the result is dropped.
-    pub(super) fn gather(&self) -> Gathering<'_> {
+    pub(crate) fn gather(&self) -> WriteBatching<'_> {
         self.lock().to_wake.get_or_insert(0);
-        Gathering(self)
+        WriteBatching(self)
     }
 
     /// Whether blocks of this file wait for its writer, so that another thread has time to hash a new one.
-    pub(super) fn is_behind(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_behind(&self, entry: &Entry) -> bool {
         let state = self.lock();
         state.busy.contains(&entry.generation) && state.ends_with(entry.generation)
     }
 
     /// The next job's ticket. When the low-water mark reaches it, all jobs pushed so far are done.
-    pub(super) fn next_ticket(&self) -> u64 {
+    pub(crate) fn next_ticket(&self) -> u64 {
         self.lock().next
     }
 
-    pub(super) fn low_water(&self) -> watch::Receiver<u64> {
+    pub(crate) fn low_water(&self) -> watch::Receiver<u64> {
         self.low_water.subscribe()
     }
 
-    pub(super) fn waiting(&self) -> watch::Receiver<i64> {
+    pub(crate) fn waiting(&self) -> watch::Receiver<i64> {
         self.waiting.subscribe()
     }
 
-    pub(super) fn count_waiting(&self, added: u64, freed: u64) {
+    pub(crate) fn count_waiting(&self, added: u64, freed: u64) {
         self.waiting.send_modify(|bytes| {
             *bytes += added.cast_signed() - freed.cast_signed();
             self.congestion().note(Clock::now(), *bytes, freed);
         });
     }
 
-    pub(super) fn disk_limit(&self) -> Option<DiskLimit> {
+    pub(crate) fn disk_limit(&self) -> Option<DiskLimit> {
         self.congestion().limit(Clock::now())
     }
 
@@ -172,7 +172,7 @@ impl WriteQueue {
     }
 
     /// Writers end once everything is written.
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.lock().stop = true;
         self.wake.notify_all();
     }
@@ -214,9 +214,9 @@ impl WriteQueue {
 }
 
 /// See [`WriteQueue::gather`].
-pub(super) struct Gathering<'a>(&'a WriteQueue);
+pub(crate) struct WriteBatching<'a>(&'a WriteQueue);
 
-impl Drop for Gathering<'_> {
+impl Drop for WriteBatching<'_> {
     fn drop(&mut self) {
         let to_wake = self.0.lock().to_wake.take();
         match to_wake {
@@ -228,7 +228,7 @@ impl Drop for Gathering<'_> {
 }
 
 /// Writes until the queue is stopped and empty. One of several threads.
-pub(super) fn run(inner: &Inner) {
+pub(crate) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
         match job.part {
             Part::Subtrees => job.entry.hash_subtrees(job.block),

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockIndex, Layout, TaskId, VersionId};
 
-use super::entry::BlockLocation;
 use super::files::read_range;
-use super::{ReadError, Store};
+use crate::entry::BlockLocation;
+use crate::{ReadError, Store};
 
 /// What a span has of one block.
 struct Part {

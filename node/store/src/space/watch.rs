@@ -7,7 +7,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
-use super::inner::Inner;
+use crate::inner::Inner;
 
 /// How often to check for space.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,12 +20,12 @@ const MAX_RETURNS: u32 = 3;
 
 /// Creates watches without keeping the store open.
 #[derive(Debug, Clone)]
-pub struct SpaceWatches(pub(super) Weak<Inner>);
+pub struct SpaceWatches(pub(crate) Weak<Inner>);
 
 impl SpaceWatches {
     /// Creates a watch that continues the count in `returns`. Pass `task` if it is known, because the store may still
     /// hold its reservation.
-    pub fn watch(&self, task: Option<TaskId>, returns: Returns) -> SpaceWatch {
+    pub fn watch(&self, task: Option<TaskId>, returns: CacheRetries) -> SpaceWatch {
         SpaceWatch {
             store: self.clone(),
             task,
@@ -38,13 +38,13 @@ impl SpaceWatches {
 
 /// Counts a download's unproductive returns to the cache.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Returns {
+pub struct CacheRetries {
     in_vain: u32,
     /// The download's progress when the count was last reset.
     reached: u64,
 }
 
-impl Returns {
+impl CacheRetries {
     /// Records that space ran out again at `reached` bytes. Sufficient progress resets the count.
     pub const fn lost(&mut self, reached: u64) {
         if reached >= self.reached.saturating_add(WORTH_BYTES) {
@@ -64,13 +64,13 @@ pub struct SpaceWatch {
     task: Option<TaskId>,
     next_check: Instant,
     seen: u32,
-    returns: Returns,
+    returns: CacheRetries,
 }
 
 impl SpaceWatch {
     /// The download's returns so far, to pass to its next watch.
     #[doc(hidden)]
-    pub const fn returns(&self) -> Returns {
+    pub const fn returns(&self) -> CacheRetries {
         self.returns
     }
 

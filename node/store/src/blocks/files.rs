@@ -17,12 +17,12 @@ use crate::error::ReadError;
 /// Digits of a task's id at the start of its file's name.
 const TASK_DIGITS: usize = 64;
 
-pub(super) fn path_in(folder: &Path, task: TaskId, generation: u64) -> PathBuf {
+pub(crate) fn path_in(folder: &Path, task: TaskId, generation: u64) -> PathBuf {
     folder.join(format!("{task}.{generation:x}"))
 }
 
 /// Visits all files that belong to a task, indexed or not.
-pub(super) fn for_task_files(
+pub(crate) fn for_task_files(
     folder: &Path,
     mut visit: impl FnMut(TaskId, PathBuf),
 ) -> io::Result<()> {
@@ -41,12 +41,12 @@ pub(super) fn for_task_files(
 }
 
 /// The path that leads to an open file through its descriptor.
-pub(super) fn own_path(file: &File) -> String {
+pub(crate) fn own_path(file: &File) -> String {
     format!("/proc/self/fd/{}", file.as_raw_fd())
 }
 
 /// The path that an open file has at present. Blocks briefly.
-pub(super) fn current_path(file: &File) -> io::Result<PathBuf> {
+pub(crate) fn current_path(file: &File) -> io::Result<PathBuf> {
     fs::read_link(own_path(file))
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn is_disk_fault(error: &ReadError) -> bool {
     matches!(error, ReadError::Io(error) if Errno::from_io_error(error) == Some(Errno::IO))
 }
 
-pub(super) fn unlink(path: &Path) {
+pub(crate) fn unlink(path: &Path) {
     match fs::remove_file(path) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use dfnode_tracker::{BlockIndex, TaskId, VersionId};
 
-use super::{ReadError, Store};
+use crate::{ReadError, Store};
 
 impl Store {
     /// Reads the first `blocks` blocks like [`Self::read`], and appends `trailer`.

@@ -6,14 +6,14 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 const BYTES: usize = 256 * 1024;
 
 /// It never forgets, which can only make a search slower.
-pub(super) struct UrlFilter(Vec<u8>);
+pub(crate) struct UrlFilter(Vec<u8>);
 
 impl UrlFilter {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(vec![0; BYTES])
     }
 
-    pub(super) fn insert(&mut self, url: &str) {
+    pub(crate) fn insert(&mut self, url: &str) {
         let url = without_query(url);
         let folders = url.match_indices('/').map(|(at, _)| &url[..=at]);
         for (byte, bit) in folders.chain([url]).flat_map(places) {
@@ -21,7 +21,7 @@ impl UrlFilter {
         }
     }
 
-    pub(super) fn may_have(&self, name: &str) -> bool {
+    pub(crate) fn may_have(&self, name: &str) -> bool {
         places(name)
             .iter()
             .all(|(byte, bit)| self.0[*byte] & bit != 0)
@@ -38,6 +38,6 @@ fn places(name: &str) -> [(usize, u8); 2] {
     })
 }
 
-pub(super) fn without_query(url: &str) -> &str {
+pub(crate) fn without_query(url: &str) -> &str {
     url.split(['?', '#']).next().unwrap_or_default()
 }

@@ -8,22 +8,22 @@ use std::fmt;
 
 use dfnode_tracker::{Holds, TaskId};
 
-use super::StoredTask;
-use super::index::Indexed;
-use super::record::{BegunRecord, Record, TaskRecord};
+use crate::StoredTask;
+use crate::index::Indexed;
+use crate::record::{BegunRecord, Record, TaskRecord};
 
 /// The buffer gives memory back in steps of this size.
 const SHRINK_BYTES: usize = 1024 * 1024;
 
 /// A stack of tasks.
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     bytes: Vec<u8>,
     tasks: usize,
 }
 
 impl Backlog {
-    pub(super) fn push(&mut self, found: &Indexed) {
+    pub(crate) fn push(&mut self, found: &Indexed) {
         for batch in found.batches.iter().rev() {
             self.push_record(batch);
         }
@@ -39,7 +39,7 @@ impl Backlog {
         self.tasks += 1;
     }
 
-    pub(super) fn pop(&mut self) -> Option<Indexed> {
+    pub(crate) fn pop(&mut self) -> Option<Indexed> {
         self.tasks = self.tasks.checked_sub(1)?;
         let task = TaskId::from_bytes(self.pop_array());
         let next_batch = u64::from_le_bytes(self.pop_array());
@@ -85,9 +85,9 @@ impl Backlog {
 
 /// The tasks that were found on disk, in id order.
 pub struct StoredTasks {
-    pub(super) found: Backlog,
+    pub(crate) found: Backlog,
     /// Those that have got another id since, by their ids on disk.
-    pub(super) moved: BTreeMap<TaskId, StoredTask>,
+    pub(crate) moved: BTreeMap<TaskId, StoredTask>,
 }
 
 impl Iterator for StoredTasks {

@@ -2,8 +2,8 @@
 
 use dfnode_tracker::TaskId;
 
-use super::Store;
 use super::url_filter::without_query;
+use crate::Store;
 
 /// A search takes this many tasks at a time.
 const TASKS_PER_STEP: usize = 256;

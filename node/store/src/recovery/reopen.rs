@@ -13,17 +13,17 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use super::backlog::{Backlog, StoredTasks};
-use super::entry::Entry;
-use super::error::OpenError;
-use super::files::{for_task_files, unlink};
-use super::holds::recovery;
-use super::index::{Index, Indexed};
-use super::inner::Inner;
-use super::lent::{self, lent_path};
+use super::hard_links::{self, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
-use super::newer::NewerTask;
-use super::outside::record;
-use super::{StoreConfig, StoreEvent};
+use super::newer_tasks::NewerTask;
+use crate::blocks::files::{for_task_files, unlink};
+use crate::entry::Entry;
+use crate::error::OpenError;
+use crate::holds::recovery;
+use crate::index::{Index, Indexed};
+use crate::inner::Inner;
+use crate::outside::record;
+use crate::{StoreConfig, StoreEvent};
 
 /// The folder is private. Other users read the cache only through the node.
 const FOLDER_MODE: u32 = 0o700;
@@ -33,7 +33,7 @@ const FOR_OTHERS: u32 = 0o066;
 const MAYBE_UNSYNCED_MS: u64 = 120_000;
 
 /// Locks the folder and loads its valid tasks. Removes task files that the index does not list, unless they are held.
-pub(super) fn reopen(
+pub(crate) fn reopen(
     folder: &Path,
     config: StoreConfig,
     has_record: bool,
@@ -61,7 +61,7 @@ pub(super) fn reopen(
     if recovery::load(&inner, has_record && !lock.had_holds).map_err(failed)? {
         lock.mark_holds(folder);
     }
-    let lent_files = task_files(folder, |_, path| lent::is_lent(path)).map_err(failed)?;
+    let lent_files = task_files(folder, |_, path| hard_links::is_lent(path)).map_err(failed)?;
     let mut tasks = Backlog::default();
     for task in loaded.remains {
         inner.committer.schedule_removal(task);
@@ -81,7 +81,7 @@ pub(super) fn reopen(
         let files = lent_files.get(&found.task);
         let is_lent = files.is_some_and(|files| files.contains(&lent_path(&path)));
         if is_lent {
-            lent::copy_back(&inner, &path, &mut found);
+            hard_links::copy_back(&inner, &path, &mut found);
             unlink(&lent_path(&path));
         }
         if is_lent && found.have.is_empty() {
@@ -298,7 +298,7 @@ pub fn clear(folder: &Path) -> io::Result<()> {
     let _lock = FolderLock::take(folder).map_err(io::Error::other)?;
     for file in fs::read_dir(folder)? {
         let file = file?;
-        if file.file_name() == crate::unreadable::FOLDER {
+        if file.file_name() == crate::space::unreadable_files::FOLDER {
             fs::remove_dir_all(file.path())?;
         } else if file.file_name() != LOCK_FILE {
             fs::remove_file(file.path())?;

@@ -10,9 +10,9 @@ use dfnode_base::disk::is_full;
 use dfnode_base::private_file;
 use rustix::fs::{FlockOperation, flock};
 
-use super::error::OpenError;
+use crate::error::OpenError;
 
-pub(super) const LOCK_FILE: &str = "lock";
+pub(crate) const LOCK_FILE: &str = "lock";
 /// Uniquely identifies the running kernel.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Ends the file if every promise about the cache is a hold. A release without holds erases it when it takes the lock.
@@ -20,10 +20,10 @@ const HOLDS_MARK: &str = "\nholds";
 
 /// An exclusive lock on a folder. The kernel releases it even if the process crashes.
 #[derive(Debug)]
-pub(super) struct FolderLock {
+pub(crate) struct FolderLock {
     file: File,
     /// Whether the last process left the [`HOLDS_MARK`].
-    pub(super) had_holds: bool,
+    pub(crate) had_holds: bool,
 }
 
 impl Drop for FolderLock {
@@ -35,7 +35,7 @@ impl Drop for FolderLock {
 
 impl FolderLock {
     /// Locks the folder, or returns an error that names the holder.
-    pub(super) fn take(folder: &Path) -> Result<Self, OpenError> {
+    pub(crate) fn take(folder: &Path) -> Result<Self, OpenError> {
         let path = folder.join(LOCK_FILE);
         let failed = |source: io::Error| OpenError::Folder {
             path: path.clone(),
@@ -64,7 +64,7 @@ impl FolderLock {
     }
 
     /// Leaves the [`HOLDS_MARK`].
-    pub(super) fn mark_holds(&self, folder: &Path) {
+    pub(crate) fn mark_holds(&self, folder: &Path) {
         if !self.had_holds {
             // Without the mark, the next start only keeps more than it must.
             let _ = record_holder(&folder.join(LOCK_FILE), true);
@@ -82,7 +82,7 @@ fn record_holder(path: &Path, has_holds: bool) -> io::Result<()> {
     private_file::write_in_place(&private_file::open(path)?, text.as_bytes())
 }
 
-pub(super) fn boot_id() -> String {
+pub(crate) fn boot_id() -> String {
     let id = fs::read_to_string(BOOT_ID).unwrap_or_default();
     id.trim().to_owned()
 }
