@@ -12,11 +12,11 @@ use dfnode_gossip::PeerId;
 use dfnode_tracker::BlockDigest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::block_header::BlockHeader;
-use super::close::Close;
 use super::link::Link;
-use super::seal::PacketKind;
-use super::sync_stream::SyncReply;
+use crate::blocks::header::BlockHeader;
+use crate::connection::close::Close;
+use crate::crypto::seal::PacketKind;
+use crate::streams::push_pull::SyncReply;
 
 /// The queue's capacity. When it is full, links wait and packets are dropped.
 const MAX_WAITING: usize = 4096;
@@ -97,7 +97,7 @@ pub enum Arrival {
     },
 }
 
-struct Waiting {
+struct QueuedArrival {
     arrival: Arrival,
     /// A message's memory reservation, released when the event loop receives it.
     _permit: Option<OwnedSemaphorePermit>,
@@ -112,9 +112,9 @@ pub struct BlockPermit {
 
 /// One link's share of the memory budget, so that no peer can exhaust it.
 #[derive(Debug)]
-pub(crate) struct Share(Arc<Semaphore>);
+pub(crate) struct LinkBudget(Arc<Semaphore>);
 
-impl Default for Share {
+impl Default for LinkBudget {
     fn default() -> Self {
         Self(Arc::new(units(MAX_LINK_ROOM_BYTES)))
     }
@@ -123,7 +123,7 @@ impl Default for Share {
 /// The sending side of the queue.
 #[derive(Clone)]
 pub(crate) struct Arrivals {
-    queue: mpsc::Sender<Waiting>,
+    queue: mpsc::Sender<QueuedArrival>,
     overtaking: mpsc::Sender<Arrival>,
     room: Arc<Semaphore>,
     message_room: Arc<Semaphore>,
@@ -131,7 +131,7 @@ pub(crate) struct Arrivals {
 
 /// The receiving side of the event queue. Dropping it stops the transport.
 pub struct Incoming {
-    queue: mpsc::Receiver<Waiting>,
+    queue: mpsc::Receiver<QueuedArrival>,
     overtaking: mpsc::Receiver<Arrival>,
     _stop: tokio_util::sync::DropGuard,
 }
@@ -170,7 +170,7 @@ impl Arrivals {
             0 => None,
             bytes => Some(take(&self.message_room, bytes).await?),
         };
-        let waiting = Waiting {
+        let waiting = QueuedArrival {
             arrival,
             _permit: room,
         };
@@ -188,7 +188,7 @@ impl Arrivals {
             place.send(packet);
         } else if self.queue.capacity() > KEPT_FROM_PACKETS {
             // Packets are unreliable, so dropping one is fine.
-            let _ = self.queue.try_send(Waiting {
+            let _ = self.queue.try_send(QueuedArrival {
                 arrival: packet,
                 _permit: None,
             });
@@ -198,7 +198,7 @@ impl Arrivals {
     /// Reserves memory for a block of `length` bytes, from the link's `share` and from the total.
     pub(crate) async fn permit_for(
         &self,
-        share: &Share,
+        share: &LinkBudget,
         length: u32,
     ) -> Result<BlockPermit, Close> {
         // Take the link's share first, so that waiting for it does not block other links.
@@ -289,7 +289,7 @@ mod tests {
     #[tokio::test]
     async fn one_link_cannot_exhaust_block_memory() {
         let (arrivals, _incoming) = new_queue();
-        let (greedy, other) = (Share::default(), Share::default());
+        let (greedy, other) = (LinkBudget::default(), LinkBudget::default());
         let mut held = Vec::new();
         while let Ok(room) = timeout(SOON, arrivals.permit_for(&greedy, MAX_BLOCK_BYTES)).await {
             held.push(room.unwrap());

@@ -10,16 +10,18 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_testkit::input::Input;
 use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES, TaskId, VersionId};
 
-use super::admission::{ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check_hello, hello};
-use super::block_body::Body;
-use super::block_header::{BlockHeader, HEADER_BYTES};
 use super::cluster_key::{ClusterKeys, Token};
-use super::compression::search::{Finder, Old, Segment};
+use super::compression::search::{BaseReader, Finder, Segment};
 use super::compression::{Base, DeltaRequest, delta};
-use super::demux::{QUIC_FIXED_BIT, sort_segments};
 pub use super::lane::fuzzing::lane;
-use super::replay::{ALIVE, Seen, Sender, WINDOW};
-use super::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};
+use crate::blocks::body::Body;
+use crate::blocks::header::{BlockHeader, HEADER_BYTES};
+use crate::connection::admission::{
+    ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check_hello, hello,
+};
+use crate::crypto::replay::{ALIVE, SeenCounters, Sender, WINDOW};
+use crate::crypto::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};
+use crate::net::demux::{QUIC_FIXED_BIT, sort_segments};
 
 fn token(byte: u8) -> Token {
     let text = format!("dfnode-cluster-key-1:{}", hex::encode([byte; 32]));
@@ -76,7 +78,7 @@ pub fn seal(bytes: &[u8]) {
 /// start may change it, or another start once the current one is silent.
 pub fn replay(bytes: &[u8]) {
     let mut input = Input(bytes);
-    let mut seen = Seen::default();
+    let mut seen = SeenCounters::default();
     let mut came = [BTreeSet::new(), BTreeSet::new()];
     let (mut now, mut heard) = (Now::from_micros(0), [Now::from_micros(0); 2]);
     let (mut leader, mut place) = (None, None);
@@ -186,7 +188,7 @@ pub fn deltas(bytes: &[u8]) {
     };
     let (offset, length) = (u64::from(at), block.len());
     let (old_length, read) = (old.len() as u64, reader(old.into()));
-    let old = Old {
+    let old = BaseReader {
         length: old_length,
         read: &read,
         is_late: &|| false,

@@ -5,47 +5,25 @@
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
-mod accept;
-mod addresses;
-mod admission;
 mod arrival;
-mod block_body;
-mod block_header;
-mod block_stream;
-mod certificate;
-mod close;
+mod blocks;
 pub mod cluster_key;
 pub mod compression;
-mod control;
-mod demux;
-mod dial;
+mod connection;
+mod crypto;
 pub mod discovery;
-mod drivers;
-mod endpoint;
-mod exchange;
-mod frame;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
-mod handshakes;
 pub mod identity;
 mod lane;
 mod link;
 mod links;
-mod private_net;
+mod net;
 mod probe;
-mod reach;
-mod receiving;
-mod refused;
-mod replay;
 pub mod requests;
-mod seal;
-mod socket;
-mod sync_stream;
+mod streams;
 #[cfg(test)]
 mod tests;
-mod throttle;
-mod tls;
-mod twins;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -59,32 +37,32 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use quinn::{Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
-pub use self::addresses::in_own_subnets;
-use self::admission::{LocalPeer, StartId};
 use self::arrival::Arrivals;
 pub use self::arrival::{Arrival, BlockPermit, Incoming};
-pub use self::block_header::BlockHeader;
-pub use self::block_stream::SendBlockError;
-pub use self::close::Close;
-pub use self::control::SendMessageError;
-use self::demux::{Demux, PacketSink};
-pub use self::dial::ConnectError;
-use self::handshakes::HandshakeLimiter;
+pub use self::blocks::header::BlockHeader;
+pub use self::blocks::stream::SendBlockError;
+pub use self::blocks::throttle::Throttle;
+use self::connection::admission::{LocalPeer, StartId};
+pub use self::connection::close::Close;
+pub use self::connection::dial::ConnectError;
+pub use self::connection::duplicate_identity::DuplicateDetector;
+use self::connection::handshakes::HandshakeLimiter;
+use self::connection::refused::RefusedPeers;
+use self::crypto::seal::Seal;
+pub use self::crypto::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
+use self::crypto::tls::TlsConfigs;
+pub use self::crypto::tls::TlsError;
 pub use self::lane::{LaneBudget, MAX_LANES};
 pub use self::link::Link;
 use self::links::Links;
-pub use self::private_net::is_private;
+pub use self::net::addresses::in_own_subnets;
+use self::net::demux::{Demux, PacketSink};
+pub use self::net::private_ranges::is_private;
+pub use self::net::socket::{SOCKET_BUFFER_BYTES, is_lost};
 pub use self::probe::{MAX_TARGETS, Prober, Target};
 pub use self::probe::{PathProbe, Reach, Visit};
-use self::refused::Refused;
-use self::seal::Seal;
-pub use self::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
-pub use self::socket::{SOCKET_BUFFER_BYTES, is_lost};
-pub use self::sync_stream::{SyncAnswer, SyncError, SyncReply};
-pub use self::throttle::Throttle;
-use self::tls::TlsConfigs;
-pub use self::tls::TlsError;
-pub use self::twins::Twins;
+pub use self::streams::control::SendMessageError;
+pub use self::streams::push_pull::{SyncAnswer, SyncError, SyncReply};
 use crate::cluster_key::ClusterKeys;
 use crate::identity::Identity;
 
@@ -147,10 +125,10 @@ struct Shared {
     packet_receiver: Arc<PacketReceiver>,
     links: Arc<Links>,
     handshakes: Arc<HandshakeLimiter>,
-    refused: Refused,
+    refused: RefusedPeers,
     visitors: probe::Visitors,
     requests: requests::Requests,
-    twins: Twins,
+    twins: DuplicateDetector,
     arrivals: Arrivals,
     stop: CancellationToken,
     /// Fires after `stop`, once the peers have been told or the time for telling them has run out.
@@ -209,18 +187,18 @@ impl Transport {
         standard_tls: bool,
     ) -> Result<(Self, Incoming), BindError> {
         let protocols = if standard_tls {
-            tls::STANDARD_TLS
+            crypto::tls::STANDARD_TLS
         } else if lane::has_fast_aegis() {
-            tls::SUPPORTED
+            crypto::tls::SUPPORTED
         } else {
-            tls::WITHOUT_AEGIS
+            crypto::tls::WITHOUT_AEGIS
         };
-        Self::speaking(&protocols, lane::Spread::of_host(), config)
+        Self::speaking(&protocols, lane::LaneScaler::of_host(), config)
     }
 
     fn speaking(
-        protocols: &tls::Protocols,
-        spread: lane::Spread,
+        protocols: &crypto::tls::Protocols,
+        spread: lane::LaneScaler,
         config: TransportConfig,
     ) -> Result<(Self, Incoming), BindError> {
         let TransportConfig {
@@ -246,8 +224,8 @@ impl Transport {
             links: Arc::downgrade(&links),
             arrivals: arrivals.clone(),
         });
-        let (socket, listener) = socket::bind_both(listen).map_err(listen_error)?;
-        let udp_buffer_bytes = socket::granted_buffer_bytes(&socket).map_err(listen_error)?;
+        let (socket, listener) = net::socket::bind_both(listen).map_err(listen_error)?;
+        let udp_buffer_bytes = net::socket::granted_buffer_bytes(&socket).map_err(listen_error)?;
         let packets = socket.try_clone().map_err(listen_error)?;
         let socket = TokioRuntime.wrap_udp_socket(socket).map_err(listen_error)?;
         let local = socket.local_addr().map_err(listen_error)?;
@@ -255,10 +233,11 @@ impl Transport {
         let demux = Arc::new(demux.map_err(listen_error)?);
         let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
         let lanes = lane::Opener::new(tls.lanes.clone(), spread);
-        let twins = Twins::new(tls.certificate.clone());
-        let requests = requests::Requests::new(endpoint::client_config(&tls.requests));
+        let twins = DuplicateDetector::new(tls.certificate.clone());
+        let requests = requests::Requests::new(connection::endpoint::client_config(&tls.requests));
         let ended = CancellationToken::new();
-        let endpoint = endpoint::start(Arc::clone(&demux), tls, &identity, ended.clone());
+        let endpoint =
+            connection::endpoint::start(Arc::clone(&demux), tls, &identity, ended.clone());
         let endpoint = endpoint.map_err(listen_error)?;
         let shared = Arc::new(Shared {
             me: identity.peer(),
@@ -273,7 +252,7 @@ impl Transport {
             packet_receiver,
             links,
             handshakes: Arc::default(),
-            refused: Refused::default(),
+            refused: RefusedPeers::default(),
             visitors: probe::Visitors::new(),
             requests,
             twins,
@@ -297,7 +276,7 @@ impl Transport {
     }
 
     #[doc(hidden)]
-    pub fn twins(&self) -> &Twins {
+    pub fn twins(&self) -> &DuplicateDetector {
         &self.0.twins
     }
 
@@ -320,7 +299,7 @@ impl Transport {
     /// This node's reachable addresses, best first. Each call queries the interfaces unless addresses are configured.
     pub fn advertised(&self) -> Vec<SocketAddr> {
         if self.0.advertise.is_empty() {
-            addresses::advertised(self.0.local, self.0.keys.is_open())
+            net::addresses::advertised(self.0.local, self.0.keys.is_open())
         } else {
             let with_port = |addr: &SocketAddr| match addr.port() {
                 0 => SocketAddr::new(addr.ip(), self.0.local.port()),
@@ -371,7 +350,7 @@ impl Transport {
         addrs: &[SocketAddr],
         expect: Option<PeerId>,
     ) -> Result<Link, ConnectError> {
-        dial::connect(&self.0, addrs, expect).await
+        connection::dial::connect(&self.0, addrs, expect).await
     }
 
     /// The open link to `peer`.
@@ -425,7 +404,9 @@ impl Transport {
         let speaks = to.is_ipv4() == local.is_ipv4() || local.ip() == Ipv6Addr::UNSPECIFIED;
         // Container bridges have the same address on every host, so such a route leads back here.
         let is_other = |from: IpAddr| from != to.ip() || from.is_loopback();
-        speaks && !self.0.demux.is_blocked(to) && socket::route_source(None, to).is_ok_and(is_other)
+        speaks
+            && !self.0.demux.is_blocked(to)
+            && net::socket::route_source(None, to).is_ok_and(is_other)
     }
 
     /// Records a peer's advertised addresses. If the peer restarts at one of them, responses go there at once.

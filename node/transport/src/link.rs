@@ -14,17 +14,17 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::admission::{Admitted, StartId};
-use super::block_body::BlockAnnouncement;
-use super::block_header::BlockHeader;
-use super::block_stream::{self, Outbox, SendBlockError};
-use super::close::Close;
-use super::control::{KEEPALIVE_MESSAGE, Queue, SendMessageError};
-use super::demux::canonical;
 use super::lane::{Lane, Lanes};
-use super::receiving::Receiving;
-use super::sync_stream::{self, SyncAnswer, SyncError};
-use super::throttle::Throttle;
+use crate::blocks::body::BlockAnnouncement;
+use crate::blocks::header::BlockHeader;
+use crate::blocks::receiving::Receiving;
+use crate::blocks::stream::{self, Outbox, SendBlockError};
+use crate::blocks::throttle::Throttle;
+use crate::connection::admission::{AdmittedConnection, StartId};
+use crate::connection::close::Close;
+use crate::net::demux::canonical;
+use crate::streams::control::{KEEPALIVE_MESSAGE, Queue, SendMessageError};
+use crate::streams::push_pull::{self, SyncAnswer, SyncError};
 
 /// How often to check for link activity while a block is sent over a lane. Twice this plus a round trip must be below
 /// the session's silence timeout of 500 ms. Both grow with a longer round trip.
@@ -60,8 +60,8 @@ pub(crate) struct Streams {
 }
 
 impl Link {
-    pub(crate) fn new(admitted: Admitted, since: Now) -> (Self, Streams) {
-        let Admitted {
+    pub(crate) fn new(admitted: AdmittedConnection, since: Now) -> (Self, Streams) {
+        let AdmittedConnection {
             connection,
             peer,
             peer_start,
@@ -183,10 +183,7 @@ impl Link {
             {
                 return outcome;
             }
-            Box::pin(block_stream::send(
-                connection, outbox, header, body, throttle,
-            ))
-            .await
+            Box::pin(stream::send(connection, outbox, header, body, throttle)).await
         })
         .await
     }
@@ -252,7 +249,7 @@ impl Link {
     ///
     /// If no response arrives. This does not close the link.
     pub async fn sync(&self, open: Vec<u8>) -> Result<SyncAnswer, SyncError> {
-        sync_stream::open(&self.0.connection, open).await
+        push_pull::open(&self.0.connection, open).await
     }
 
     #[doc(hidden)]

@@ -12,8 +12,8 @@ use dfnode_gossip::{Now, PeerId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::close::Close;
 use super::link::Link;
+use crate::connection::close::Close;
 
 /// The byte with which the deciding peer confirms a link.
 pub(crate) const KEPT: u8 = 1;
@@ -33,7 +33,7 @@ const UNANSWERED: u64 = 6;
 
 /// The result of registering a connection.
 #[derive(Debug)]
-pub(crate) enum Entered {
+pub(crate) enum Registration {
     /// The connection is now the peer's link. Holds the link that it replaced, if any.
     Kept(Option<Link>),
     /// The peer has a link.
@@ -45,26 +45,26 @@ pub(crate) enum Entered {
 /// All links, by peer.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
-    links: Mutex<BTreeMap<PeerId, Watched>>,
+    links: Mutex<BTreeMap<PeerId, WatchedLink>>,
     changed: Notify,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct WatchedLink {
     link: Link,
     watch: Watch,
-    elsewhere: Option<Elsewhere>,
+    elsewhere: Option<ChangedAddress>,
 }
 
 /// The source of the peer's newest packet, where it differs from the link's address.
 #[derive(Clone, Copy, Debug)]
-struct Elsewhere {
+struct ChangedAddress {
     addr: SocketAddr,
     /// The link's count of received datagrams at that time.
     received: u64,
 }
 
-impl Watched {
+impl WatchedLink {
     fn new(link: Link) -> Self {
         Self {
             link,
@@ -114,7 +114,7 @@ impl Links {
     }
 
     /// Registers `link`. Only the node that `decides` rejects duplicates.
-    pub(crate) fn enter(&self, link: &Link, decides: bool) -> Entered {
+    pub(crate) fn enter(&self, link: &Link, decides: bool) -> Registration {
         let mut links = self.links.lock();
         let before = links.get(&link.peer());
         if let Some(before) = before
@@ -122,17 +122,17 @@ impl Links {
             && is_superfluous(link, &before.link)
             && before.elsewhere().is_none()
         {
-            return Entered::Duplicate;
+            return Registration::Duplicate;
         }
         if before.is_none() && links.len() >= MAX_LINKS {
-            return Entered::Full;
+            return Registration::Full;
         }
         let before = links
-            .insert(link.peer(), Watched::new(link.clone()))
+            .insert(link.peer(), WatchedLink::new(link.clone()))
             .map(|before| before.link);
         drop(links);
         self.changed.notify_waiters();
-        Entered::Kept(before)
+        Registration::Kept(before)
     }
 
     /// Records that the newest packet of `peer` came from `addr`.
@@ -142,7 +142,7 @@ impl Links {
     pub(crate) fn heard(&self, peer: &PeerId, addr: SocketAddr) {
         if let Some(watched) = self.links.lock().get_mut(peer) {
             let is_other = watched.link.remote().is_ipv4() != addr.is_ipv4();
-            watched.elsewhere = is_other.then(|| Elsewhere {
+            watched.elsewhere = is_other.then(|| ChangedAddress {
                 addr,
                 received: watched.link.datagrams_received(),
             });

@@ -15,11 +15,12 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 
-use crate::admission::{self, AdmissionError, Admitted};
-use crate::dial::{HANDSHAKE_TIMEOUT, race};
-pub use crate::exchange::RequestError;
-use crate::tls::{self, SERVER_NAME};
-use crate::{Close, Shared, Transport, exchange};
+use crate::connection::admission::{self, AdmissionError, AdmittedConnection};
+use crate::connection::dial::{HANDSHAKE_TIMEOUT, race};
+use crate::crypto::tls::{self, SERVER_NAME};
+use crate::streams::request_reply;
+pub use crate::streams::request_reply::RequestError;
+use crate::{Close, Shared, Transport};
 
 /// The size limit of a request.
 pub(crate) const MAX_REQUEST_BYTES: usize = 64 * 1024;
@@ -38,8 +39,8 @@ const NO_APPLICATION_PROTOCOL: u8 = 120;
 #[derive(Debug)]
 pub(crate) struct Requests {
     client: ClientConfig,
-    queue: mpsc::Sender<Admitted>,
-    waiting: Mutex<mpsc::Receiver<Admitted>>,
+    queue: mpsc::Sender<AdmittedConnection>,
+    waiting: Mutex<mpsc::Receiver<AdmittedConnection>>,
 }
 
 impl Requests {
@@ -53,7 +54,7 @@ impl Requests {
     }
 
     /// Queues the connection of an asker that has proved that it holds the cluster key.
-    pub(crate) fn enqueue(&self, admitted: Admitted) {
+    pub(crate) fn enqueue(&self, admitted: AdmittedConnection) {
         if let Err(full) = self.queue.try_send(admitted) {
             Close::Busy.close(&full.into_inner().connection);
         }
@@ -79,12 +80,12 @@ pub async fn serve<Q: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
 }
 
 async fn answer<Q: DeserializeOwned, R: Serialize, F: Future<Output = R>>(
-    admitted: Admitted,
+    admitted: AdmittedConnection,
     handler: &impl Fn(PeerId, Q) -> F,
 ) {
     let peer = admitted.peer;
     let reply = |request| async move { Some(handler(peer, request).await) };
-    exchange::answer(admitted, MAX_REQUEST_BYTES, reply).await;
+    request_reply::answer(admitted, MAX_REQUEST_BYTES, reply).await;
 }
 
 /// Sends `request` once to `peer`, which advertises `addrs`, and returns its reply.
@@ -106,7 +107,7 @@ pub async fn ask<R: DeserializeOwned>(
 
 /// A connection for one request. Its handshake has shown that the peer runs.
 #[derive(Debug)]
-pub struct Opened(Admitted);
+pub struct Opened(AdmittedConnection);
 
 /// Like [`ask`] up to the request. The caller limits the time.
 ///
@@ -153,7 +154,7 @@ impl Opened {
 
     async fn send<R: DeserializeOwned>(self, request: &[u8]) -> Result<R, RequestError> {
         let connection = self.0.connection.clone();
-        let reply = exchange::ask(self.0, request, MAX_REPLY_BYTES).await;
+        let reply = request_reply::ask(self.0, request, MAX_REPLY_BYTES).await;
         let end = connection.close_reason();
         reply.map_err(|error| end.map_or(error, |end| why(&end).max(error)))
     }

@@ -22,6 +22,7 @@ use tokio::net::TcpSocket;
 
 use super::*;
 use crate::cluster_key::Token;
+use crate::crypto::tls;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -51,10 +52,10 @@ impl Node {
     }
 
     fn speaking(protocols: &tls::Protocols, keys: &ClusterKeys) -> Self {
-        Self::spreading(protocols, lane::Spread::of_host(), keys)
+        Self::spreading(protocols, lane::LaneScaler::of_host(), keys)
     }
 
-    fn spreading(protocols: &tls::Protocols, spread: lane::Spread, keys: &ClusterKeys) -> Self {
+    fn spreading(protocols: &tls::Protocols, spread: lane::LaneScaler, keys: &ClusterKeys) -> Self {
         let (transport, incoming) = Transport::speaking(protocols, spread, config(keys)).unwrap();
         Self {
             transport,

@@ -8,7 +8,7 @@ use dfnode_base::metrics::Metric;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId, Want};
-use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, NoDelta, Reach, Versions};
+use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, DeltaScope, NoDelta, Versions};
 use dfnode_transport::{BlockHeader, Link, Throttle};
 
 use super::sends::{SendKey, UploadOutcome};
@@ -97,7 +97,7 @@ impl Plan {
 pub(super) struct DeltaUpload {
     plan: Plan,
     header: BlockHeader,
-    reach: Reach,
+    reach: DeltaScope,
 }
 
 impl DeltaUpload {

@@ -18,7 +18,7 @@ use dfnode_gossip::Now;
 use dfnode_source::hubs::HubPath;
 use dfnode_store::{TaskSummary, version_id};
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
-use dfnode_transport::compression::{Base, DeltaRequest, Reach};
+use dfnode_transport::compression::{Base, DeltaRequest, DeltaScope};
 use tracing::debug;
 use url::{Position, Url};
 
@@ -150,14 +150,14 @@ impl Tasks {
             return None;
         }
         let offset = entry.meta.as_ref()?.layout.range_of(want.block).start;
-        let in_place = (offset < base.length).then_some(Reach::InPlace);
+        let in_place = (offset < base.length).then_some(DeltaScope::InPlace);
         let request = |reach| DeltaRequest {
             task: want.task,
             block: want.block,
             base: base.name,
             reach,
         };
-        let reaches = in_place.into_iter().chain([Reach::Anywhere]);
+        let reaches = in_place.into_iter().chain([DeltaScope::Anywhere]);
         Some(reaches.map(request).collect())
     }
 

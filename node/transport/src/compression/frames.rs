@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dfnode_tracker::{MIN_BLOCK_BYTES, TaskId};
 use tokio::sync::OnceCell;
 
-use super::{DeltaKey, Reach};
+use super::{DeltaKey, DeltaScope};
 
 /// The limit on all frames. A compressed block counts with its plain length. An older frame is made again when needed.
 pub(super) const MAX_KEPT_BYTES: usize = 64 * 1024 * 1024;
@@ -19,7 +19,7 @@ pub(super) type Slot = Arc<OnceCell<Option<Bytes>>>;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Compressed(TaskId, [u8; 32]),
-    Delta(DeltaKey, Reach, [u8; 32]),
+    Delta(DeltaKey, DeltaScope, [u8; 32]),
 }
 
 #[derive(Default)]
@@ -40,10 +40,15 @@ impl Frames {
     }
 
     /// A finished delta that a receiver with `reach` can decode, whoever it was made for.
-    pub(super) fn delta(&mut self, of: DeltaKey, reach: Reach, digest: [u8; 32]) -> Option<Bytes> {
-        Reach::ALL.into_iter().rev().find_map(|asked| {
+    pub(super) fn delta(
+        &mut self,
+        of: DeltaKey,
+        reach: DeltaScope,
+        digest: [u8; 32],
+    ) -> Option<Bytes> {
+        DeltaScope::ALL.into_iter().rev().find_map(|asked| {
             let delta = self.get(Key::Delta(of, asked, digest))?.get()?.clone()?;
-            (Reach::of_delta(&delta)? <= reach).then_some(delta)
+            (DeltaScope::of_delta(&delta)? <= reach).then_some(delta)
         })
     }
 

@@ -55,7 +55,7 @@ use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
-pub use self::delta::{Base, DeltaRequest, Reach};
+pub use self::delta::{Base, DeltaRequest, DeltaScope};
 use self::frames::{Frames, Key, Slot};
 use self::link_speed::LinkSpeed;
 use self::sampling::{Kind, Sampling};
@@ -160,7 +160,7 @@ impl Compression {
     pub async fn delta_for(
         &self,
         of: DeltaKey,
-        reach: Reach,
+        reach: DeltaScope,
         digest: BlockDigest,
         length: usize,
         versions: Option<impl Versions>,
@@ -214,13 +214,13 @@ impl Compression {
     async fn is_similar(
         &self,
         of: DeltaKey,
-        reach: Reach,
+        reach: DeltaScope,
         length: usize,
         versions: impl Versions,
     ) -> bool {
         let shifts = match reach {
-            Reach::InPlace => vec![0],
-            Reach::Anywhere => {
+            DeltaScope::InPlace => vec![0],
+            DeltaScope::Anywhere => {
                 let finder = self.lock().finders.get(of, versions.length());
                 finder.likely_shifts(of.offset, versions.base_length())
             }
@@ -237,17 +237,17 @@ impl Compression {
     async fn make_delta(
         &self,
         of: DeltaKey,
-        reach: Reach,
+        reach: DeltaScope,
         versions: impl Versions,
     ) -> Result<(Option<Bytes>, Duration), NoDelta> {
         let block = versions.read_block().await.ok_or(NoDelta::NoBase)?;
         let mut work = Duration::ZERO;
         let found = match reach {
-            Reach::InPlace => Some(vec![Segment {
+            DeltaScope::InPlace => Some(vec![Segment {
                 length: block.len(),
                 from: of.offset,
             }]),
-            Reach::Anywhere => {
+            DeltaScope::Anywhere => {
                 let finder = self.lock().finders.get(of, versions.length());
                 let (versions, block) = (versions.clone(), block.clone());
                 let search = move || Some(versions::search(&versions, &finder, &block, of.offset));
@@ -272,12 +272,12 @@ impl Compression {
         length: usize,
         old: impl Fn(Range<u64>) -> Option<Bytes> + Send + 'static,
     ) -> Option<(Bytes, BlockDigest)> {
-        let (input, reach) = (delta.clone(), Reach::of_delta(&delta)?);
+        let (input, reach) = (delta.clone(), DeltaScope::of_delta(&delta)?);
         let apply = move || delta::apply(&input, of.offset, length, old);
         let (block, digest) = self.in_background(apply).await?;
         let (mut state, key) = (self.lock(), Key::Delta(of, reach, digest.0));
         if is_small(&delta, length) {
-            for served in Reach::ALL.into_iter().filter(|it| *it >= reach) {
+            for served in DeltaScope::ALL.into_iter().filter(|it| *it >= reach) {
                 state
                     .sampling
                     .note((of.task, Kind::Delta(of.base, served)), true);

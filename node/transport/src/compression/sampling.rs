@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dfnode_tracker::TaskId;
 
-use super::{Base, Reach};
+use super::{Base, DeltaScope};
 
 /// After this many blocks in a row whose frames did not pay, a file is only sampled.
 const MAX_MISSES: u32 = 6;
@@ -20,7 +20,7 @@ type File = (TaskId, Kind);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Compressed,
-    Delta(Base, Reach),
+    Delta(Base, DeltaScope),
     /// Deltas of the blocks beyond the end of the base, which are often all new.
     Appended(Base),
 }

@@ -5,7 +5,7 @@ use std::future::ready;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockIndex, VersionId, wire};
 
-use super::Reach::{Anywhere, InPlace};
+use super::DeltaScope::{Anywhere, InPlace};
 use super::*;
 use crate::fuzzing::reader;
 
@@ -39,7 +39,12 @@ impl InMemory {
         }
     }
 
-    async fn delta(self, node: &Compression, of: DeltaKey, reach: Reach) -> Result<Bytes, NoDelta> {
+    async fn delta(
+        self,
+        node: &Compression,
+        of: DeltaKey,
+        reach: DeltaScope,
+    ) -> Result<Bytes, NoDelta> {
         let (digest, length) = (BlockDigest::of(&self.new), self.new.len());
         node.delta_for(of, reach, digest, length, Some(self)).await
     }

@@ -11,7 +11,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::TaskId;
 
-use super::search::{Finder, Old, PROBE_BYTES, PROBES, Segment, differences, is_match};
+use super::search::{BaseReader, Finder, PROBE_BYTES, PROBES, Segment, differences, is_match};
 use super::{Base, DeltaKey, NoDelta};
 
 /// The limit on files whose searches are remembered.
@@ -89,7 +89,7 @@ pub(super) fn search(
     offset: u64,
 ) -> Result<Option<Vec<Segment>>, NoDelta> {
     let (deadline, has_holes) = (OnceCell::new(), Cell::new(false));
-    let old = Old {
+    let old = BaseReader {
         length: versions.base_length(),
         read: &|span| {
             let read = versions.peek_at_base(span);

@@ -9,7 +9,9 @@ use std::io;
 use aegis::aegis128x2::Aegis128X2;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-use crate::tls::{LANE_3_AEGIS, LANE_3_GCM, LANE_4_AEGIS, LANE_4_GCM, LANE_5_AEGIS, LANE_5_GCM};
+use crate::crypto::tls::{
+    LANE_3_AEGIS, LANE_3_GCM, LANE_4_AEGIS, LANE_4_GCM, LANE_5_AEGIS, LANE_5_GCM,
+};
 
 pub(super) const TAG_BYTES: usize = 16;
 pub(super) type Tag = [u8; TAG_BYTES];

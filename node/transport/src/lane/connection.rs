@@ -16,8 +16,8 @@ use super::cipher::Suite;
 use super::framed;
 use super::protocol::Stream;
 use super::records::{RecordReader, RecordWriter};
-use super::spread::Spread;
-use crate::tls::{self, LANE_5_AEGIS, LANE_5_GCM, LaneTls};
+use super::scaling::LaneScaler;
+use crate::crypto::tls::{self, LANE_5_AEGIS, LANE_5_GCM, LaneTls};
 
 /// The read buffer of an incoming lane. Without it, rustls reads the socket 4 KiB at a time.
 const READ_BYTES: usize = 64 * 1024;
@@ -31,7 +31,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(crate) struct Opener {
     pub(crate) tls: LaneTls,
-    pub(super) spread: Spread,
+    pub(super) spread: LaneScaler,
     pub(crate) budget: Arc<LaneBudget>,
 }
 
@@ -70,7 +70,7 @@ impl Lane {
 }
 
 impl Opener {
-    pub(crate) fn new(tls: LaneTls, spread: Spread) -> Self {
+    pub(crate) fn new(tls: LaneTls, spread: LaneScaler) -> Self {
         Self {
             tls,
             spread,

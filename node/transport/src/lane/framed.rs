@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The header of a compressed block is followed, in the same record, by the payload's length (u32, little endian).
-//! From version 4 on, a record's tag covers its [`Kind`]. Version 5 allows [several lanes](super::spread).
+//! From version 4 on, a record's tag covers its [`Kind`]. Version 5 allows [several lanes](super::scaling).
 
 use std::io;
 use std::pin::pin;
@@ -16,9 +16,9 @@ use futures::future::poll_immediate;
 use super::cipher::{Cipher, Kind, Secret, Suite};
 use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream, TAKEN};
 use super::records::{RecordReader, RecordWriter};
-use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
-use crate::block_header::{BlockHeader, HEADER_BYTES};
-use crate::close::Close;
+use crate::blocks::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
+use crate::blocks::header::{BlockHeader, HEADER_BYTES};
+use crate::connection::close::Close;
 
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-lane/3";
 /// Answers wait for each other only until their blocks have so many bytes, or are so many. The sender needs them to go on.

@@ -17,8 +17,8 @@ use super::framed::{Reader, decode_header, encode_header};
 use super::protocol::{BlockReader as _, NOT_TAKEN};
 use super::receive::skip;
 use super::records::{MAX_RECORD_BYTES, PREFIX_BYTES, RecordReader, RecordWriter, seal};
-use crate::block_body::{BlockAnnouncement, Body, ChunkSource as _};
-use crate::block_header::BlockHeader;
+use crate::blocks::body::{BlockAnnouncement, Body, ChunkSource as _};
+use crate::blocks::header::BlockHeader;
 use crate::compression::{compress, decompress};
 
 const SECRET: Secret = [7; 32];

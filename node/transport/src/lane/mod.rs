@@ -2,7 +2,7 @@
 //!
 //! TCP needs at most half of QUIC's CPU time per byte, because the kernel or network card segments and reassembles the
 //! data. Blocks therefore use lanes, and fall back to QUIC streams where TCP is blocked. Each end opens a lane for the
-//! blocks that it sends, and [further ones](spread) on a fast path. The certificate must name a linked peer, so a lane
+//! blocks that it sends, and [further ones](scaling) on a fast path. The certificate must name a linked peer, so a lane
 //! needs no admission of its own. A lane ends with its link, or when it has been idle for 10 to 20 s.
 //!
 //! The TLS handshake selects the protocol: [`framed`], or [`v1`] with the first release and for standard TLS.
@@ -24,8 +24,8 @@ mod protocol;
 mod queue;
 mod receive;
 mod records;
+mod scaling;
 mod send;
-mod spread;
 mod v1;
 
 pub use self::budget::{LaneBudget, MAX_LANES};
@@ -36,5 +36,5 @@ pub(super) use self::listen::listen;
 pub(super) use self::protocol::Stream;
 pub(super) use self::queue::Lanes;
 pub(super) use self::receive::accept;
+pub(super) use self::scaling::LaneScaler;
 pub(super) use self::send::open;
-pub(super) use self::spread::Spread;

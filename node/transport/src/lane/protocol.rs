@@ -7,9 +7,9 @@ use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::block_body::{BlockAnnouncement, BodyError, ChunkSource};
-use crate::close::Close;
-use crate::throttle::Throttle;
+use crate::blocks::body::{BlockAnnouncement, BodyError, ChunkSource};
+use crate::blocks::throttle::Throttle;
+use crate::connection::close::Close;
 
 pub(crate) type Stream = tokio_rustls::TlsStream<BufReader<TcpStream>>;
 

@@ -8,9 +8,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::connection::Lane;
 use super::protocol::OutgoingBlock;
-use crate::block_body::BlockAnnouncement;
-use crate::block_stream::SendBlockError;
-use crate::throttle::{Backlog, Throttle};
+use crate::blocks::body::BlockAnnouncement;
+use crate::blocks::stream::SendBlockError;
+use crate::blocks::throttle::{Backlog, Throttle};
 
 /// The state of the outgoing lane.
 #[derive(Clone, Debug)]

@@ -6,13 +6,13 @@ use tokio::time::timeout;
 
 use super::connection::{Lane, Wire};
 use super::protocol::{BlockReader, NOT_TAKEN, TAKEN};
-use super::spread::MAX_LANES_PER_LINK;
+use super::scaling::MAX_LANES_PER_LINK;
 use super::{framed, v1};
 use crate::arrival::Arrivals;
-use crate::block_body::BodyError;
-use crate::close::Close;
+use crate::blocks::body::BodyError;
+use crate::blocks::receiving::{STREAM_TIMEOUT, receive};
+use crate::connection::close::Close;
 use crate::link::Link;
-use crate::receiving::{STREAM_TIMEOUT, receive};
 
 /// The limit on lanes from one peer: the newest, and as many whose failure is not yet detected.
 const MAX_LANES: usize = 2 * MAX_LANES_PER_LINK;

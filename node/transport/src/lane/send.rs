@@ -13,11 +13,11 @@ use tokio::try_join;
 use super::connection::{Lane, Opener, Wire};
 use super::protocol::{AnswerReader, BlockWriter, NOT_TAKEN, TAKEN};
 use super::queue::{Answer, Job, Jobs, Outgoing};
-use super::spread::{Pace, Spread};
-use crate::admission::ADMISSION_TIMEOUT;
-use crate::block_stream::SendBlockError;
-use crate::close::Close;
-use crate::endpoint::MAX_BLOCK_STREAMS;
+use super::scaling::{LaneScaler, LaneSpeed};
+use crate::blocks::stream::SendBlockError;
+use crate::connection::admission::ADMISSION_TIMEOUT;
+use crate::connection::close::Close;
+use crate::connection::endpoint::MAX_BLOCK_STREAMS;
 use crate::link::Link;
 
 /// How long blocks wait for a lane before they use the link. Waiting pays off, because in a flash crowd the first
@@ -73,7 +73,7 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
         carries_compressed: matches!(lane.wire, Wire::Framed(..)),
     }));
     let (jobs, mut further) = (Arc::new(Mutex::new(jobs)), JoinSet::new());
-    let Spread { most, fast, .. } = opener.spread;
+    let LaneScaler { most, fast, .. } = opener.spread;
     let most = if lane.allows_more { most } else { 1 };
     let on_sample = |took| {
         while further.try_join_next().is_some() {}
@@ -93,7 +93,7 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
         std::future::pending().await
     };
     tokio::select! {
-        sent = send_blocks(lane, Feed::new(&jobs, None, on_sample)) => sent,
+        sent = send_blocks(lane, LaneFeeder::new(&jobs, None, on_sample)) => sent,
         never = closing => never,
     }
 }
@@ -103,7 +103,7 @@ async fn serve_further(link: Link, opener: Opener, jobs: Arc<JobQueue>) {
     let serving = async {
         let connecting = Box::pin(opener.connect(link.remote(), link.peer()));
         let lane = timeout(ADMISSION_TIMEOUT, connecting).await??;
-        send_blocks(lane, Feed::new(&jobs, Some(opener.spread.slow), drop)).await
+        send_blocks(lane, LaneFeeder::new(&jobs, Some(opener.spread.slow), drop)).await
     };
     if let Err(error) = serving.await {
         tracing::debug!(peer = %link.peer().short(), %error, "a further lane failed");
@@ -116,17 +116,17 @@ async fn serve_further(link: Link, opener: Opener, jobs: Arc<JobQueue>) {
 type JobQueue = Mutex<mpsc::Receiver<Job>>;
 
 /// Gives one lane its jobs, and measures its speed.
-struct Feed<'a, F> {
+struct LaneFeeder<'a, F> {
     jobs: &'a JobQueue,
-    pace: Pace,
+    pace: LaneSpeed,
     /// The lane gets no more jobs when a sample takes this long.
     slow: Option<Duration>,
     on_sample: F,
 }
 
-impl<'a, F: FnMut(Duration)> Feed<'a, F> {
+impl<'a, F: FnMut(Duration)> LaneFeeder<'a, F> {
     fn new(jobs: &'a JobQueue, slow: Option<Duration>, on_sample: F) -> Self {
-        let pace = Pace::new(Instant::now());
+        let pace = LaneSpeed::new(Instant::now());
         Self {
             jobs,
             pace,
@@ -151,7 +151,7 @@ impl<'a, F: FnMut(Duration)> Feed<'a, F> {
 }
 
 /// Returns when `feed` has ended and all of its blocks are answered.
-async fn send_blocks(lane: Lane, feed: Feed<'_, impl FnMut(Duration)>) -> io::Result<()> {
+async fn send_blocks(lane: Lane, feed: LaneFeeder<'_, impl FnMut(Duration)>) -> io::Result<()> {
     let (asked, awaited) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
     match lane.wire {
         Wire::V1(stream) => {
@@ -172,7 +172,7 @@ async fn send_blocks(lane: Lane, feed: Feed<'_, impl FnMut(Duration)>) -> io::Re
 /// Short blocks that are already waiting share one write.
 async fn write_blocks(
     writer: &mut impl BlockWriter,
-    mut feed: Feed<'_, impl FnMut(Duration)>,
+    mut feed: LaneFeeder<'_, impl FnMut(Duration)>,
     asked: mpsc::Sender<Answer>,
 ) -> io::Result<()> {
     let (mut run, mut bytes) = (Vec::new(), 0);

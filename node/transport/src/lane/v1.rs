@@ -12,9 +12,9 @@ use bytes::{Buf as _, Bytes};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
 use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream};
-use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
-use crate::block_header::{BlockHeader, HEADER_BYTES};
-use crate::close::Close;
+use crate::blocks::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
+use crate::blocks::header::{BlockHeader, HEADER_BYTES};
+use crate::connection::close::Close;
 
 /// A part and its marker byte fill exactly four TLS records.
 const PART_BYTES: usize = 64 * 1024 - 1;

@@ -7,10 +7,11 @@ use tokio::task::JoinSet;
 
 use super::{Link, Streams};
 use crate::arrival::{Arrival, Arrivals};
-use crate::close::Close;
+use crate::blocks::stream;
+use crate::connection::close::Close;
 use crate::lane::{self, Opener};
 use crate::links::Links;
-use crate::{block_stream, control, sync_stream};
+use crate::streams::{control, push_pull};
 
 impl Link {
     /// Reports `LinkUp`, serves the link, and reports `LinkDown`. `before` is the link that this one replaces. `first`
@@ -58,10 +59,10 @@ impl Link {
         } = streams;
         parts.spawn(control::write(self.clone(), messages, send, first));
         parts.spawn(control::read(self.clone(), recv, arrivals.clone()));
-        parts.spawn(block_stream::accept(self.clone(), arrivals.clone()));
+        parts.spawn(stream::accept(self.clone(), arrivals.clone()));
         parts.spawn(lane::accept(self.clone(), lanes, arrivals.clone()));
         parts.spawn(lane::open(self.clone(), opener));
-        parts.spawn(sync_stream::accept(self.clone(), arrivals.clone()));
+        parts.spawn(push_pull::accept(self.clone(), arrivals.clone()));
         while let Some(ended) = parts.join_next().await {
             // The link must not outlive a task that panicked.
             let ended = ended.unwrap_or(Err(Close::Unwanted));

@@ -26,9 +26,11 @@ use tokio_rustls::TlsConnector;
 pub(super) use self::visit::answer;
 pub use self::visit::{MAX_TARGETS, Visit};
 pub(super) use self::visitors::{Visitors, is_visit};
+use super::Transport;
 use super::identity::Identity;
-use super::tls::{self, TlsConfigs};
-use super::{Transport, admission, endpoint, socket};
+use crate::connection::{admission, endpoint};
+use crate::crypto::tls::{self, TlsConfigs};
+use crate::net::socket;
 
 /// How long a handshake may take. TCP sends its third SYN after three seconds at the latest.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(3500);

@@ -1,6 +1,6 @@
 //! A visit: a probe that goes on to compare keys and clocks, and asks the visited node to probe others.
 //!
-//! A visit is an [exchange]. A node that does not know the protocol picks that of links in the handshake; the visit
+//! A visit is an [request_reply]. A node that does not know the protocol picks that of links in the handshake; the visit
 //! then ends after admission.
 
 use std::collections::VecDeque;
@@ -16,8 +16,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::visitors::is_visit;
 use super::{PathProbe, Prober, Target};
-use crate::admission::{self, AdmissionError, Admitted, LocalPeer};
-use crate::{Close, Shared, Transport, exchange};
+use crate::connection::admission::{self, AdmissionError, AdmittedConnection, LocalPeer};
+use crate::streams::request_reply;
+use crate::{Close, Shared, Transport};
 
 /// The limit on nodes that a visitor can have probed.
 pub const MAX_TARGETS: usize = 8;
@@ -116,7 +117,7 @@ impl Prober {
         let admitted = admitted.ok().filter(|_| is_visit(&connection))?;
         let (targets, asked) = (onward.to_vec(), ambient::unix_millis());
         let request = serde_json::to_vec(&Request { targets }).ok()?;
-        let response = exchange::ask(admitted, &request, MAX_MESSAGE_BYTES);
+        let response = request_reply::ask(admitted, &request, MAX_MESSAGE_BYTES);
         let response: Response = response.await.ok()?;
         visit.clock_ahead_ms = Some(response.clock_ahead_ms(asked, ambient::unix_millis()));
         visit.onward = response.paths;
@@ -126,12 +127,12 @@ impl Prober {
 }
 
 /// Serves a visitor that has proved that it holds the cluster key.
-pub(crate) async fn answer(shared: Arc<Shared>, admitted: Admitted) {
+pub(crate) async fn answer(shared: Arc<Shared>, admitted: AdmittedConnection) {
     let Ok(_permit) = shared.visitors.permits.try_acquire() else {
         return Close::Busy.close(&admitted.connection);
     };
     let transport = Transport(Arc::clone(&shared));
-    let responding = exchange::answer(admitted, MAX_MESSAGE_BYTES, |request| {
+    let responding = request_reply::answer(admitted, MAX_MESSAGE_BYTES, |request| {
         respond(transport, request)
     });
     shared

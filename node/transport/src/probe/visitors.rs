@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::Semaphore;
 
-use crate::admission::AdmissionError;
-use crate::exchange;
-use crate::tls::PROBE_PROTOCOL;
+use crate::connection::admission::AdmissionError;
+use crate::crypto::tls::PROBE_PROTOCOL;
+use crate::streams::request_reply;
 
 /// The limit on visits that a node serves at once. It hangs up on further ones.
 const MAX_VISITS: usize = 8;
@@ -34,7 +34,7 @@ impl Visitors {
     /// Remembers the address of a node that was not admitted because of its key.
     pub(crate) fn note_refusal(&self, connection: &Connection, error: &AdmissionError) {
         if matches!(error, AdmissionError::WrongClusterKey) && !is_visit(connection) {
-            let addr = crate::demux::canonical(connection.remote_address());
+            let addr = crate::net::demux::canonical(connection.remote_address());
             let mut strangers = self.strangers.lock();
             strangers.retain(|known| *known != addr);
             strangers.push_front(addr);
@@ -45,5 +45,5 @@ impl Visitors {
 
 /// Whether the handshake has chosen the protocol of visits.
 pub(crate) fn is_visit(connection: &Connection) -> bool {
-    exchange::speaks(connection, PROBE_PROTOCOL)
+    request_reply::speaks(connection, PROBE_PROTOCOL)
 }

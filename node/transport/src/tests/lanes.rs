@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use super::blocks::block;
 use super::*;
-use crate::block_body::BlockAnnouncement;
+use crate::blocks::body::BlockAnnouncement;
 
 impl Node {
     async fn next_but_flow(&mut self) -> Arrival {
@@ -277,7 +277,7 @@ async fn spreading_pair(protocols: &tls::Protocols, slow: Duration) -> Pair {
     let (keys, fast) = (keys(), Duration::from_hours(1));
     let alice = Node::spreading(
         &tls::SUPPORTED,
-        lane::Spread {
+        lane::LaneScaler {
             most: 4,
             fast,
             slow,
@@ -340,9 +340,9 @@ async fn further_lanes_close_when_they_are_slow() {
 
 /// Starts a node that closes idle lanes soon.
 fn impatient(keys: &ClusterKeys) -> Node {
-    let spread = lane::Spread {
+    let spread = lane::LaneScaler {
         idle: Duration::from_millis(50),
-        ..lane::Spread::of_host()
+        ..lane::LaneScaler::of_host()
     };
     Node::spreading(&tls::SUPPORTED, spread, keys)
 }

@@ -1,9 +1,11 @@
 //! Requests between members.
 
 use super::*;
+use crate::connection::admission;
 use crate::requests::{
     MAX_REPLY_BYTES, MAX_REQUEST_BYTES, MAX_WAITING, RequestError, ask, connect, serve,
 };
+use crate::streams::request_reply;
 
 fn cluster_keys() -> ClusterKeys {
     ClusterKeys::new(Token::generate())
@@ -22,7 +24,7 @@ async fn asks(from: &Node, to: &Node, text: &str) -> Result<(PeerId, String), Re
 }
 
 /// Opens the connection for a request.
-async fn admitted(from: &Node, to: &Node) -> admission::Admitted {
+async fn admitted(from: &Node, to: &Node) -> admission::AdmittedConnection {
     let shared = &from.transport.0;
     let connection = connect(shared, to.me(), to.addr()).await.unwrap();
     admission::dial(shared.admission(), connection, to.me())
@@ -49,7 +51,10 @@ async fn requests_are_bare_json_under_their_protocol() {
         [n[0] + 1]
     }));
     let mut admitted = admitted(&a, &b).await;
-    assert!(exchange::speaks(&admitted.connection, "dfnode-request/1"));
+    assert!(request_reply::speaks(
+        &admitted.connection,
+        "dfnode-request/1"
+    ));
     admitted.send.write_all(b"[1]").await.unwrap();
     admitted.send.finish().unwrap();
     assert_eq!(admitted.recv.read_to_end(100).await.unwrap(), b"[2]");

@@ -3,8 +3,8 @@
 use dfnode_base::ambient::Clock;
 
 use super::*;
-use crate::endpoint::ADMISSION_WINDOW_BYTES;
-use crate::handshakes::PROOF_OF_ADDRESS_ABOVE;
+use crate::connection::endpoint::ADMISSION_WINDOW_BYTES;
+use crate::connection::handshakes::PROOF_OF_ADDRESS_ABOVE;
 
 #[tokio::test]
 async fn a_wrong_cluster_key_is_reported() {

@@ -71,7 +71,7 @@ impl Segment {
 }
 
 /// The base, as a search reads it.
-pub(crate) struct Old<'a> {
+pub(crate) struct BaseReader<'a> {
     pub(crate) length: u64,
     /// Reads a span, up to the end of the base.
     pub(crate) read: &'a dyn Fn(Range<u64>) -> Option<Bytes>,
@@ -104,7 +104,12 @@ impl Finder {
     }
 
     /// Returns segments that cover the block at `offset`, or `None` if the base has too little of it. Blocking.
-    pub(crate) fn find(&self, block: &[u8], offset: u64, old: &Old<'_>) -> Option<Vec<Segment>> {
+    pub(crate) fn find(
+        &self,
+        block: &[u8],
+        offset: u64,
+        old: &BaseReader<'_>,
+    ) -> Option<Vec<Segment>> {
         let mut search = Search {
             block,
             offset,
@@ -163,7 +168,7 @@ impl Finder {
 struct Search<'a> {
     block: &'a [u8],
     offset: u64,
-    old: &'a Old<'a>,
+    old: &'a BaseReader<'a>,
     /// Sorted and disjoint.
     matches: Vec<Match>,
     tried: Vec<i64>,

@@ -2,7 +2,7 @@
 //! far it has moved.
 
 use super::index::{Index, differences, is_match};
-use super::{Old, shift_between};
+use super::{BaseReader, shift_between};
 
 const SAMPLE_BYTES: usize = 64;
 /// One position in this many of a block is looked up. Every position in a sample is indexed, so a sample that the block
@@ -37,7 +37,7 @@ impl Samples {
     }
 
     /// Reads samples while there is time, those near `offset` first. Each may cost a seek.
-    pub(super) fn read_more(&mut self, old: &Old<'_>, offset: u64) {
+    pub(super) fn read_more(&mut self, old: &BaseReader<'_>, offset: u64) {
         let spacing = self.spacing;
         let start_of = |sample: usize| sample as u64 * spacing;
         self.unread

@@ -52,7 +52,7 @@ fn search(old: &[u8], new: &[u8], is_slow: bool) -> Outcome {
         &old[within(span.start)..within(span.end)]
     };
     let (bytes_read, reads) = (Cell::new(0), Cell::new(0));
-    let base = Old {
+    let base = BaseReader {
         length: old.len() as u64,
         read: &|span| {
             let bytes = slice(span);
@@ -179,7 +179,7 @@ fn a_block_has_a_bounded_number_of_segments() {
     let old = Bytes::from(noise(1, 2 * LENGTH));
     let new = old.chunks(300).collect::<Vec<_>>().join(&0);
     let within = |at| old.len().min(usize::try_from(at).unwrap());
-    let base = Old {
+    let base = BaseReader {
         length: old.len() as u64,
         read: &|span| Some(old.slice(within(span.start)..within(span.end))),
         is_late: &|| false,

@@ -3,8 +3,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::block_body::{BlockAnnouncement, Body, ChunkSource as _};
-use crate::block_header::{BlockHeader, HEADER_BYTES};
+use crate::blocks::body::{BlockAnnouncement, Body, ChunkSource as _};
+use crate::blocks::header::{BlockHeader, HEADER_BYTES};
 use crate::lane::cipher::{Secret, Suite};
 use crate::lane::framed::Reader;
 use crate::lane::protocol::{

@@ -6,12 +6,12 @@ use tokio::task::JoinSet;
 
 use super::{CODE_GIVEN_UP, CODE_UNKNOWN_KIND, CODE_UNWANTED};
 use crate::arrival::Arrivals;
-use crate::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
-use crate::block_header::{BlockHeader, HEADER_BYTES};
-use crate::close::Close;
-use crate::endpoint::MAX_BLOCK_STREAMS;
+use crate::blocks::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
+use crate::blocks::header::{BlockHeader, HEADER_BYTES};
+use crate::blocks::receiving::{STREAM_TIMEOUT, receive};
+use crate::connection::close::Close;
+use crate::connection::endpoint::MAX_BLOCK_STREAMS;
 use crate::link::Link;
-use crate::receiving::{STREAM_TIMEOUT, receive};
 
 /// Chunks read from QUIC at a time.
 const READ_BATCH: usize = 32;

@@ -14,11 +14,12 @@ use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Close, Link, tls};
+use crate::crypto::tls;
+use crate::{Close, Link};
 
 /// The signs of a twin that the transport has seen.
 #[derive(Debug)]
-pub struct Twins {
+pub struct DuplicateDetector {
     certificate: CertificateDer<'static>,
     /// Fires when a twin is certain.
     pub found: CancellationToken,
@@ -26,8 +27,8 @@ pub struct Twins {
     pub doubt: watch::Sender<Option<PeerId>>,
 }
 
-impl Twins {
-    pub(super) fn new(certificate: CertificateDer<'static>) -> Self {
+impl DuplicateDetector {
+    pub(crate) fn new(certificate: CertificateDer<'static>) -> Self {
         Self {
             certificate,
             found: CancellationToken::new(),
@@ -36,7 +37,7 @@ impl Twins {
     }
 
     /// Handles a dial of `addr` that has reached a node with this node's id.
-    pub(super) fn dialled_own_id(&self, connection: &Connection, addr: SocketAddr) {
+    pub(crate) fn dialled_own_id(&self, connection: &Connection, addr: SocketAddr) {
         if tls::certificate_at(connection).is_some_and(|theirs| theirs != self.certificate) {
             tracing::info!(%addr, "the node at this address has the same identity");
             self.found.cancel();
@@ -44,12 +45,12 @@ impl Twins {
     }
 
     /// Handles a connection from this node's id. It proves nothing, because this node's own probes make certificates too.
-    pub(super) fn accepted_own_id(&self) {
+    pub(crate) fn accepted_own_id(&self) {
         self.doubt.send_replace(None);
     }
 
     /// A peer keeps one link for each id, so a twin's link replaces this node's.
-    pub(super) fn link_ended(&self, link: &Link) {
+    pub(crate) fn link_ended(&self, link: &Link) {
         let reason = link.connection().close_reason();
         if reason.and_then(|reason| Close::of(&reason)) == Some(Close::Replaced) {
             self.doubt.send_replace(Some(link.peer()));

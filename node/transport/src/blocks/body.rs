@@ -4,35 +4,35 @@ use bytes::Bytes;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::BlockDigest;
 
-use crate::block_header::BlockHeader;
-use crate::close::Close;
+use crate::blocks::header::BlockHeader;
+use crate::connection::close::Close;
 
 /// Hashing advances in multiples of this, which is enough for BLAKE3 to use the processor's vector units.
 const HASH_STRIDE: usize = 64 * 1024;
 
 /// What a sender says before a block's payload.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BlockAnnouncement {
-    pub(super) header: BlockHeader,
+pub(crate) struct BlockAnnouncement {
+    pub(crate) header: BlockHeader,
     /// The payload's length, if the block is compressed.
-    pub(super) compressed: Option<u32>,
+    pub(crate) compressed: Option<u32>,
 }
 
 impl BlockAnnouncement {
-    pub(super) const fn plain(header: BlockHeader) -> Self {
+    pub(crate) const fn plain(header: BlockHeader) -> Self {
         Self {
             header,
             compressed: None,
         }
     }
 
-    pub(super) fn payload_bytes(&self) -> usize {
+    pub(crate) fn payload_bytes(&self) -> usize {
         self.compressed.unwrap_or(self.header.length) as usize
     }
 }
 
 /// Where a block's bytes come from.
-pub(super) trait ChunkSource {
+pub(crate) trait ChunkSource {
     /// Appends the next bytes to `body`. Cancel safe.
     fn next(&mut self, body: &mut Body) -> impl Future<Output = Result<(), BodyError>> + Send;
 
@@ -40,7 +40,7 @@ pub(super) trait ChunkSource {
     fn abandon(&mut self, _body: Body) {}
 }
 
-pub(super) enum BodyError {
+pub(crate) enum BodyError {
     /// The transfer was interrupted or stalled.
     Lost,
     /// The link must end.
@@ -54,7 +54,7 @@ impl From<Close> for BodyError {
 }
 
 /// An incoming payload. A plain one is hashed as it arrives, while its bytes are in the processor's cache.
-pub(super) struct Body {
+pub(crate) struct Body {
     buffer: Buffer,
     filled: usize,
     hasher: Option<blake3::Hasher>,
@@ -62,7 +62,7 @@ pub(super) struct Body {
 }
 
 impl Body {
-    pub(super) fn new(length: usize, is_plain: bool) -> Self {
+    pub(crate) fn new(length: usize, is_plain: bool) -> Self {
         Self {
             buffer: Buffer::new(length),
             filled: 0,
@@ -71,12 +71,12 @@ impl Body {
         }
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.filled == self.buffer.len()
     }
 
     /// Appends a chunk. Exceeding the announced length is a protocol violation.
-    pub(super) fn push(&mut self, chunk: &[u8]) -> Result<(), Close> {
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> Result<(), Close> {
         let target = self.unfilled().get_mut(..chunk.len());
         target.ok_or(Close::Violation)?.copy_from_slice(chunk);
         self.advance(chunk.len());
@@ -84,12 +84,12 @@ impl Body {
     }
 
     /// The space for the missing bytes.
-    pub(super) fn unfilled(&mut self) -> &mut [u8] {
+    pub(crate) fn unfilled(&mut self) -> &mut [u8] {
         &mut self.buffer[self.filled..]
     }
 
     /// Appends the first `count` bytes of [`Self::unfilled`].
-    pub(super) fn advance(&mut self, count: usize) {
+    pub(crate) fn advance(&mut self, count: usize) {
         self.filled += count;
         // BLAKE3 is fastest on input that begins and ends at a multiple of a large power of two.
         self.hash_to(self.filled / HASH_STRIDE * HASH_STRIDE);
@@ -103,7 +103,7 @@ impl Body {
     }
 
     /// Returns the payload and, if it is plain, its digest.
-    pub(super) fn finish(mut self) -> (Bytes, Option<BlockDigest>) {
+    pub(crate) fn finish(mut self) -> (Bytes, Option<BlockDigest>) {
         self.hash_to(self.filled);
         let digest = self
             .hasher

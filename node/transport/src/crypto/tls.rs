@@ -22,7 +22,7 @@ use crate::identity::Identity;
 /// dialler also offers, and fails if there is none.
 ///
 /// Older protocols stay in the lists as long as released nodes speak nothing newer.
-pub(super) const SUPPORTED: Protocols = Protocols {
+pub(crate) const SUPPORTED: Protocols = Protocols {
     links: &["dfnode/1"],
     exchanges: &[PROBE_PROTOCOL, REQUEST_PROTOCOL],
     lanes: &[
@@ -37,20 +37,20 @@ pub(super) const SUPPORTED: Protocols = Protocols {
 };
 
 /// The protocols for a processor on which AEGIS is slow.
-pub(super) const WITHOUT_AEGIS: Protocols = Protocols {
+pub(crate) const WITHOUT_AEGIS: Protocols = Protocols {
     lanes: &[LANE_5_GCM, LANE_4_GCM, LANE_3_GCM, LANE_1],
     ..SUPPORTED
 };
 
 /// The protocols that never leave TLS.
-pub(super) const STANDARD_TLS: Protocols = Protocols {
+pub(crate) const STANDARD_TLS: Protocols = Protocols {
     lanes: &[LANE_1],
     ..SUPPORTED
 };
 
 /// The protocols of the first release.
 #[cfg(test)]
-pub(super) const RELEASED: Protocols = Protocols {
+pub(crate) const RELEASED: Protocols = Protocols {
     links: &["dfnode/1"],
     exchanges: &[],
     lanes: &["dfnode-lane/1"],
@@ -58,7 +58,7 @@ pub(super) const RELEASED: Protocols = Protocols {
 
 /// The protocols of the second release.
 #[cfg(test)]
-pub(super) const SECOND_RELEASE: Protocols = Protocols {
+pub(crate) const SECOND_RELEASE: Protocols = Protocols {
     links: &["dfnode/1"],
     exchanges: &["dfnode-probe/1"],
     lanes: &["dfnode-lane/3-aegis", "dfnode-lane/3-gcm", "dfnode-lane/1"],
@@ -66,7 +66,7 @@ pub(super) const SECOND_RELEASE: Protocols = Protocols {
 
 /// The protocols of the third release.
 #[cfg(test)]
-pub(super) const THIRD_RELEASE: Protocols = Protocols {
+pub(crate) const THIRD_RELEASE: Protocols = Protocols {
     links: &["dfnode/1"],
     exchanges: &["dfnode-probe/1", "dfnode-request/1"],
     lanes: &[
@@ -78,22 +78,22 @@ pub(super) const THIRD_RELEASE: Protocols = Protocols {
     ],
 };
 
-/// The protocol of [probes](super::probe). Every node accepts it, and only a prober offers it.
-pub(super) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
+/// The protocol of [probes](crate::probe). Every node accepts it, and only a prober offers it.
+pub(crate) const PROBE_PROTOCOL: &str = "dfnode-probe/1";
 /// The protocol of [requests](crate::requests).
 pub(crate) const REQUEST_PROTOCOL: &str = "dfnode-request/1";
 /// The lane protocols with records of their own, by version and cipher.
-pub(super) const LANE_5_AEGIS: &str = "dfnode-lane/5-aegis";
-pub(super) const LANE_5_GCM: &str = "dfnode-lane/5-gcm";
-pub(super) const LANE_4_AEGIS: &str = "dfnode-lane/4-aegis";
-pub(super) const LANE_4_GCM: &str = "dfnode-lane/4-gcm";
-pub(super) const LANE_3_AEGIS: &str = "dfnode-lane/3-aegis";
-pub(super) const LANE_3_GCM: &str = "dfnode-lane/3-gcm";
+pub(crate) const LANE_5_AEGIS: &str = "dfnode-lane/5-aegis";
+pub(crate) const LANE_5_GCM: &str = "dfnode-lane/5-gcm";
+pub(crate) const LANE_4_AEGIS: &str = "dfnode-lane/4-aegis";
+pub(crate) const LANE_4_GCM: &str = "dfnode-lane/4-gcm";
+pub(crate) const LANE_3_AEGIS: &str = "dfnode-lane/3-aegis";
+pub(crate) const LANE_3_GCM: &str = "dfnode-lane/3-gcm";
 /// The lane protocol inside TLS.
 const LANE_1: &str = "dfnode-lane/1";
 
 /// Names of protocols, best first.
-pub(super) struct Protocols {
+pub(crate) struct Protocols {
     /// By QUIC.
     links: &'static [&'static str],
     /// By QUIC, accepted but not offered for a link.
@@ -111,7 +111,7 @@ pub(crate) struct TlsConfigs {
     pub(crate) requests: Arc<QuicClientConfig>,
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) lanes: LaneTls,
-    pub(super) certificate: CertificateDer<'static>,
+    pub(crate) certificate: CertificateDer<'static>,
 }
 
 /// The client and server TLS configurations for lanes.
@@ -141,7 +141,7 @@ impl TlsConfigs {
     }
 
     /// Also offers the protocol of links, so that every release completes the handshake.
-    pub(super) fn for_probes(identity: &Identity) -> Result<Self, TlsError> {
+    pub(crate) fn for_probes(identity: &Identity) -> Result<Self, TlsError> {
         let protocols = Protocols {
             links: &[PROBE_PROTOCOL, "dfnode/1"],
             ..SUPPORTED
@@ -149,7 +149,7 @@ impl TlsConfigs {
         Self::speaking(&protocols, identity, None)
     }
 
-    pub(super) fn speaking(
+    pub(crate) fn speaking(
         protocols: &Protocols,
         identity: &Identity,
         allow: Option<Arc<BTreeSet<PeerId>>>,
@@ -232,7 +232,7 @@ pub(crate) fn peer_at(connection: &quinn::Connection) -> Option<PeerId> {
 }
 
 /// The certificate of the other end.
-pub(super) fn certificate_at(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
+pub(crate) fn certificate_at(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
     let chain = connection
         .peer_identity()?
         .downcast::<Vec<CertificateDer<'static>>>()

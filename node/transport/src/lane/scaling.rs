@@ -23,7 +23,7 @@ const SAMPLE_BYTES: usize = 16 * 1024 * 1024;
 
 /// When a link gets further lanes, and when it gives lanes up.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Spread {
+pub(crate) struct LaneScaler {
     /// The limit on the lanes, including the first.
     pub(crate) most: usize,
     /// A first lane that carries a sample within this time gets another beside it.
@@ -35,7 +35,7 @@ pub(crate) struct Spread {
     pub(crate) idle: Duration,
 }
 
-impl Spread {
+impl LaneScaler {
     /// Lanes are added above 500 MB/s each, and closed below 70 MB/s.
     pub(crate) fn of_host() -> Self {
         let processors = available_parallelism().map_or(1, usize::from);
@@ -50,13 +50,13 @@ impl Spread {
 
 /// Measures one lane's speed.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct LaneSpeed {
     /// When the current sample began.
     pub(super) since: Instant,
     bytes: usize,
 }
 
-impl Pace {
+impl LaneSpeed {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             since: now,
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn a_pause_slows_only_one_sample() {
         let start = Instant::now();
-        let mut pace = Pace::new(start);
+        let mut pace = LaneSpeed::new(start);
         let took = [1000, 1010, 1020, 1030].map(|millis| {
             let took = pace.add(start + Duration::from_millis(millis), SAMPLE_BYTES / 2);
             took.map(|it| it.as_millis())

@@ -7,9 +7,10 @@ use dfnode_gossip::PeerId;
 use quinn::Endpoint;
 use tokio::time::timeout;
 
-use super::tls::{SERVER_NAME, TlsConfigs};
-use super::{Close, Transport, admission, endpoint};
+use super::{admission, endpoint};
+use crate::crypto::tls::{SERVER_NAME, TlsConfigs};
 use crate::identity::Identity;
+use crate::{Close, Transport};
 
 /// Allows for three attempts at the first packet.
 const REACH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 /// The size of the replay window. A sender uses one counter for all receivers, so we may see large gaps.
-pub(super) const WINDOW: u64 = 512;
+pub(crate) const WINDOW: u64 = 512;
 const WORDS: usize = 8;
 
 /// How many starts of one sender are remembered. Packets of a remembered start cannot be replayed.
@@ -18,7 +18,7 @@ const STARTS_PER_SENDER: usize = 4;
 
 /// If the sender's current start sent a packet within this time, a packet from another start does not change the
 /// sender's address, because that packet may be a replay.
-pub(super) const ALIVE: Duration = Duration::from_secs(3);
+pub(crate) const ALIVE: Duration = Duration::from_secs(3);
 
 /// The limit on senders. Each takes at most 600 bytes, for four starts and four addresses. An evicted sender is treated
 /// as new.
@@ -36,7 +36,7 @@ pub(crate) struct Sender {
 /// Two generations approximate LRU eviction: when `young` is full, it replaces `old`. Each packet moves its sender to
 /// `young`.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct SeenCounters {
     young: HashMap<PeerId, Record>,
     old: HashMap<PeerId, Record>,
 }
@@ -59,7 +59,7 @@ struct Start {
     received: [u64; WORDS],
 }
 
-impl Seen {
+impl SeenCounters {
     /// Whether this counter was already received or is older than the window.
     pub(crate) fn has(&self, sender: &Sender, counter: u64) -> bool {
         self.record(&sender.from)
@@ -236,7 +236,7 @@ mod tests {
         fn each_counter_passes_once_as_in_a_set(
             counters in proptest::collection::vec((0_u64..3, 0_u64..700), 1..600),
         ) {
-            let mut seen = Seen::default();
+            let mut seen = SeenCounters::default();
             let mut received = BTreeSet::new();
             let mut base = 0;
             for (advance, offset) in counters {
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_maximum_counter_does_not_overflow() {
-        let mut seen = Seen::default();
+        let mut seen = SeenCounters::default();
         assert!(seen.note(NOW, sender(1, 1), 0, addr(1)));
         assert!(seen.note(NOW, sender(1, 1), u64::MAX, addr(1)));
         assert!(!seen.note(NOW, sender(1, 1), u64::MAX, addr(1)));
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn old_starts_neither_replay_nor_move_addresses() {
-        let mut seen = Seen::default();
+        let mut seen = SeenCounters::default();
         let later = NOW + ALIVE;
         assert!(seen.note(NOW, sender(1, 1), 5, addr(1)));
         assert!(seen.note(later, sender(1, 2), 5, addr(2)));
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn restarts_at_advertised_addresses_take_over_immediately() {
-        let mut seen = Seen::default();
+        let mut seen = SeenCounters::default();
         let (old, new, peer) = (sender(1, 1), sender(1, 2), sender(1, 1).from);
         assert!(seen.note(NOW, old, 5, addr(1)));
         assert!(seen.note(NOW, new, 0, addr(2)));
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn replays_cannot_move_a_live_senders_address() {
-        let mut seen = Seen::default();
+        let mut seen = SeenCounters::default();
         let (live, peer) = (sender(1, 1), sender(1, 1).from);
         assert!(seen.note(NOW, live, 5, addr(1)));
         for recorded in 2..100 {
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn another_start_takes_over_after_silence() {
-        let mut seen = Seen::default();
+        let mut seen = SeenCounters::default();
         let (old, new) = (sender(1, 1), sender(1, 2));
         assert!(seen.note(NOW, old, 5, addr(1)));
         assert!(seen.note(NOW, new, 0, addr(2)));
@@ -324,7 +324,7 @@ mod tests {
 
     #[test]
     fn the_bounded_table_keeps_active_senders() {
-        let mut seen = Seen::default();
+        let mut seen = SeenCounters::default();
         let faithful = sender(u32::MAX, 1);
         for number in 0..100_000 {
             seen.note(NOW, sender(number, 1), 1, addr(1));

@@ -14,9 +14,9 @@ use dfnode_base::simulated;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
-use super::private_net::is_private;
+use super::private_ranges::is_private;
 
-pub(super) const QUIC_FIXED_BIT: u8 = 0x40;
+pub(crate) const QUIC_FIXED_BIT: u8 = 0x40;
 
 /// Receives the non-QUIC datagrams. It must not block.
 pub(crate) trait PacketSink: Send + Sync + fmt::Debug + 'static {
@@ -97,7 +97,7 @@ impl Demux {
 /// Cuts `buffer` every `stride` bytes and keeps the segments that are QUIC's; returns their length.
 ///
 /// Only the last segment may be shorter than the others, before and after.
-pub(super) fn sort_segments(
+pub(crate) fn sort_segments(
     buffer: &mut [u8],
     stride: usize,
     mut sealed: impl FnMut(&mut [u8]),

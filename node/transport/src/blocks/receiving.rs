@@ -10,22 +10,22 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::arrival::{Arrival, Arrivals, Share};
-use super::block_body::{BlockAnnouncement, Body, BodyError, ChunkSource};
-use super::block_header::BlockHeader;
-use super::close::Close;
-use super::link::Link;
+use super::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
+use super::header::BlockHeader;
+use crate::arrival::{Arrival, Arrivals, LinkBudget};
+use crate::connection::close::Close;
+use crate::link::Link;
 
 /// The minimum interval between progress events.
 const FLOW_INTERVAL: Duration = Duration::from_millis(100);
 /// A stream that delivers nothing for this long is abandoned. The session times out much earlier.
-pub(super) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives and reports one block. Returns whether it arrived completely. An error closes the link.
 ///
 /// An interrupted block is not reported: this node cancelled it, or it is resent another way, or the session times out.
 /// The session could mistake such a report for the failure of a later request to the same peer.
-pub(super) async fn receive(
+pub(crate) async fn receive(
     chunks: &mut (impl ChunkSource + Send),
     link: &Link,
     block: BlockAnnouncement,
@@ -105,7 +105,7 @@ fn flow_is_due(last_reported: &mut Now) -> bool {
 /// The blocks that a peer is sending, so that one can be stopped.
 #[derive(Debug, Default)]
 pub(crate) struct Receiving {
-    share: Share,
+    share: LinkBudget,
     entries: Mutex<Vec<(BlockHeader, CancellationToken)>>,
 }
 

@@ -7,7 +7,7 @@ use quinn::{Connection, ReadToEndError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::admission::Admitted;
+use crate::connection::admission::AdmittedConnection;
 
 /// Why a request has no reply, least informative first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -35,7 +35,7 @@ pub(crate) fn speaks(connection: &Connection, protocol: &str) -> bool {
 
 /// Sends `request`, which is JSON, and reads a reply of at most `max_bytes`.
 pub(crate) async fn ask<R: DeserializeOwned>(
-    mut admitted: Admitted,
+    mut admitted: AdmittedConnection,
     request: &[u8],
     max_bytes: usize,
 ) -> Result<R, RequestError> {
@@ -46,7 +46,7 @@ pub(crate) async fn ask<R: DeserializeOwned>(
 
 /// Reads a request of at most `max_bytes` and sends the reply of `handler`. Hangs up if there is none.
 pub(crate) async fn answer<Q: DeserializeOwned, R: Serialize, F: Future<Output = Option<R>>>(
-    mut admitted: Admitted,
+    mut admitted: AdmittedConnection,
     max_bytes: usize,
     handler: impl FnOnce(Q) -> F,
 ) -> Option<()> {
@@ -58,13 +58,13 @@ pub(crate) async fn answer<Q: DeserializeOwned, R: Serialize, F: Future<Output =
     Some(())
 }
 
-async fn write(admitted: &mut Admitted, message: &[u8]) -> Option<()> {
+async fn write(admitted: &mut AdmittedConnection, message: &[u8]) -> Option<()> {
     admitted.send.write_all(message).await.ok()?;
     admitted.send.finish().ok()
 }
 
 async fn read<T: DeserializeOwned>(
-    admitted: &mut Admitted,
+    admitted: &mut AdmittedConnection,
     max_bytes: usize,
 ) -> Result<T, RequestError> {
     match admitted.recv.read_to_end(max_bytes).await {

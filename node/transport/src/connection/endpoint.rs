@@ -21,11 +21,11 @@ use quinn_proto::RandomConnectionIdGenerator;
 use ring::hmac;
 use tokio_util::sync::CancellationToken;
 
-use super::demux::Demux;
 use super::drivers::Drivers;
 use super::handshakes::MAX_PENDING;
-use super::tls::TlsConfigs;
+use crate::crypto::tls::TlsConfigs;
 use crate::identity::Identity;
+use crate::net::demux::Demux;
 
 /// Messages and push/pulls go before blocks, whose streams have priority 0 and below.
 pub(crate) const CONTROL_PRIORITY: i32 = 1;
@@ -41,9 +41,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// The largest block plus its header, so that no block ever waits for credit in its middle.
 const STREAM_WINDOW_BYTES: u32 = dfnode_tracker::MAX_BLOCK_BYTES + 64 * 1024;
 /// Enough for 1 Gbit/s at a 70 ms round trip, with a quarter left for messages. Also limits a peer's unread data.
-pub(super) const CONNECTION_WINDOW_BYTES: u32 = 12 * 1024 * 1024;
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 12 * 1024 * 1024;
 /// The receive window before admission, which needs only a few hundred bytes.
-pub(super) const ADMISSION_WINDOW_BYTES: u32 = 16 * 1024;
+pub(crate) const ADMISSION_WINDOW_BYTES: u32 = 16 * 1024;
 /// The limit on unacknowledged data, equal to the peer's receive window.
 const SEND_WINDOW_BYTES: u64 = CONNECTION_WINDOW_BYTES as u64;
 
@@ -96,14 +96,14 @@ pub(crate) fn start(
 }
 
 /// The configuration of outgoing connections.
-pub(super) fn client_config(tls: &Arc<QuicClientConfig>) -> ClientConfig {
+pub(crate) fn client_config(tls: &Arc<QuicClientConfig>) -> ClientConfig {
     let mut client = ClientConfig::new(Arc::clone(tls) as _);
     client.transport_config(Arc::new(transport_config()));
     client
 }
 
 /// Starts an endpoint that only dials.
-pub(super) fn start_client(
+pub(crate) fn start_client(
     socket: std::net::UdpSocket,
     client: ClientConfig,
 ) -> io::Result<Endpoint> {
@@ -130,7 +130,7 @@ fn endpoint_config(identity: &Identity) -> EndpointConfig {
 }
 
 /// Enlarges the receive window for an admitted peer.
-pub(super) fn open_window(connection: &Connection) {
+pub(crate) fn open_window(connection: &Connection) {
     connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES));
 }
 

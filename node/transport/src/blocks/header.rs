@@ -2,7 +2,7 @@
 
 use dfnode_tracker::{BlockIndex, MAX_BLOCK_BYTES, TaskId, VersionId};
 
-use super::close::Close;
+use crate::connection::close::Close;
 
 /// Bytes of an encoded header: kind 1 ‖ task 32 ‖ version 32 ‖ block 4 ‖ length 4, little endian.
 pub(crate) const HEADER_BYTES: usize = 1 + 32 + 32 + 4 + 4;
@@ -45,7 +45,7 @@ impl BlockHeader {
     }
 
     /// Like [`Self::decode`], but returns `None` for a kind that this node does not know.
-    pub(super) fn decode_known(bytes: &[u8; HEADER_BYTES]) -> Result<Option<Self>, Close> {
+    pub(crate) fn decode_known(bytes: &[u8; HEADER_BYTES]) -> Result<Option<Self>, Close> {
         match Self::decode(bytes) {
             Ok(header) => Ok(Some(header)),
             Err(HeaderError::UnknownKind(_)) => Ok(None),

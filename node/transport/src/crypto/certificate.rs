@@ -15,7 +15,7 @@ use x509_parser::extensions::X509Extension;
 use crate::identity::Identity;
 
 /// The signature scheme of the certificate's own key.
-pub(super) const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
+pub(crate) const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
 
 const EXTENSION_OID: [u64; 9] = [1, 3, 6, 1, 4, 1, 53594, 1, 1];
 /// The node signs this, followed by the certificate's `SubjectPublicKeyInfo`.
@@ -27,7 +27,7 @@ const BEFORE_KEY: &[u8] = &[0x30, 104, 0x04, 36, 0x08, 0x01, 0x12, 32];
 const BEFORE_SIGNATURE: &[u8] = &[0x04, 64];
 
 /// Makes a certificate that names `identity`, and the key that goes with it.
-pub(super) fn generate(
+pub(crate) fn generate(
     identity: &Identity,
 ) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), rcgen::Error> {
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
@@ -39,14 +39,14 @@ pub(super) fn generate(
 }
 
 /// A certificate whose key a node has signed. The handshake must still show that the sender holds that key.
-pub(super) struct NodeCertificate<'a> {
+pub(crate) struct NodeCertificate<'a> {
     x509: X509Certificate<'a>,
-    pub(super) peer: PeerId,
+    pub(crate) peer: PeerId,
 }
 
 impl<'a> NodeCertificate<'a> {
     /// Parses a certificate and checks both of its signatures. Its dates mean nothing, and a host may boot in 1970.
-    pub(super) fn verify(der: &'a [u8]) -> Result<Self, CertificateError> {
+    pub(crate) fn verify(der: &'a [u8]) -> Result<Self, CertificateError> {
         let Ok(([], x509)) = x509_parser::parse_x509_certificate(der) else {
             return Err(CertificateError::BadEncoding);
         };
@@ -69,7 +69,7 @@ impl<'a> NodeCertificate<'a> {
     }
 
     /// Checks that the certificate's own key signed `message`, by [`SCHEME`].
-    pub(super) fn verify_signature(
+    pub(crate) fn verify_signature(
         &self,
         message: &[u8],
         signature: &[u8],
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn the_first_releases_certificate_is_accepted() {
-        let hex: String = include_str!("tests/released_certificate.hex")
+        let hex: String = include_str!("../tests/released_certificate.hex")
             .split_whitespace()
             .collect();
         let peer = Identity::from_secret([7; 32]).peer();

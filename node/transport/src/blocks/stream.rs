@@ -9,10 +9,10 @@ use quinn::{Connection, SendStream, VarInt};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 pub(crate) use self::receive::accept;
-use super::block_body::BlockAnnouncement;
-use super::block_header::BlockHeader;
-use super::endpoint::CONNECTION_WINDOW_BYTES;
+use super::body::BlockAnnouncement;
+use super::header::BlockHeader;
 use super::throttle::{SIZES, Throttle, size_index};
+use crate::connection::endpoint::CONNECTION_WINDOW_BYTES;
 
 /// Error codes for streams that end early.
 const CODE_UNWANTED: VarInt = VarInt::from_u32(1);

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use if_addrs::{IfAddr, Interface};
 
-use super::private_net::is_private;
+use super::private_ranges::is_private;
 
 /// Interfaces that reach only this host's containers and virtual machines: every host has the same addresses
 /// on them, so they come last.

@@ -17,9 +17,9 @@ use dfnode_gossip::PeerId;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 
 use super::close::Close;
-use super::cluster_key::ClusterKeys;
 use super::endpoint::CONTROL_PRIORITY;
-use super::tls;
+use crate::cluster_key::ClusterKeys;
+use crate::crypto::tls;
 
 /// The time limit for the whole exchange, from the end of the TLS handshake.
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,15 +27,15 @@ pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 const VERSION: u8 = 1;
 const PROOF_CONTEXT: &str = "dfnode 1 admission";
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-dfnode-admission-1";
-pub(super) const HELLO_BYTES: usize = 1 + 8 + 32 + 32;
-pub(super) const ANSWER_BYTES: usize = 1 + 8 + 32;
+pub(crate) const HELLO_BYTES: usize = 1 + 8 + 32 + 32;
+pub(crate) const ANSWER_BYTES: usize = 1 + 8 + 32;
 
 /// A random id for each start of a node.
 pub(crate) type StartId = [u8; 8];
 
 /// A connection whose peer has proved that it holds the cluster key.
 #[derive(Debug)]
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedConnection {
     pub(crate) connection: Connection,
     pub(crate) peer: PeerId,
     pub(crate) peer_start: StartId,
@@ -87,7 +87,7 @@ pub(crate) async fn dial(
     me: LocalPeer<'_>,
     connection: Connection,
     peer: PeerId,
-) -> Result<Admitted, AdmissionError> {
+) -> Result<AdmittedConnection, AdmissionError> {
     let exchange = async {
         let session = exporter(&connection)?;
         let (mut send, mut recv) = connection.open_bi().await.map_err(AdmissionError::Ended)?;
@@ -106,7 +106,7 @@ pub(crate) async fn accept(
     me: LocalPeer<'_>,
     connection: Connection,
     peer: PeerId,
-) -> Result<Admitted, AdmissionError> {
+) -> Result<AdmittedConnection, AdmissionError> {
     let exchange = async {
         let session = exporter(&connection)?;
         let (mut send, mut recv) = connection
@@ -126,12 +126,12 @@ async fn finish(
     connection: Connection,
     peer: PeerId,
     exchange: impl Future<Output = Result<(StartId, SendStream, RecvStream), AdmissionError>>,
-) -> Result<Admitted, AdmissionError> {
+) -> Result<AdmittedConnection, AdmissionError> {
     let outcome = tokio::time::timeout(ADMISSION_TIMEOUT, exchange)
         .await
         .unwrap_or(Err(AdmissionError::TimedOut));
     match outcome {
-        Ok((peer_start, send, recv)) => Ok(Admitted {
+        Ok((peer_start, send, recv)) => Ok(AdmittedConnection {
             connection,
             peer,
             peer_start,
@@ -190,7 +190,7 @@ fn ended(connection: &Connection) -> AdmissionError {
         })
 }
 
-pub(super) fn hello(me: LocalPeer<'_>, session: &[u8; 32], peer: PeerId) -> [u8; HELLO_BYTES] {
+pub(crate) fn hello(me: LocalPeer<'_>, session: &[u8; 32], peer: PeerId) -> [u8; HELLO_BYTES] {
     let mut bytes = [0; HELLO_BYTES];
     bytes[0] = VERSION;
     bytes[1..9].copy_from_slice(&me.start);
@@ -201,7 +201,7 @@ pub(super) fn hello(me: LocalPeer<'_>, session: &[u8; 32], peer: PeerId) -> [u8;
     bytes
 }
 
-pub(super) fn check_hello(
+pub(crate) fn check_hello(
     me: LocalPeer<'_>,
     session: &[u8; 32],
     peer: PeerId,
@@ -221,7 +221,7 @@ pub(super) fn check_hello(
     Ok((start, answer))
 }
 
-pub(super) fn check_answer(
+pub(crate) fn check_answer(
     me: LocalPeer<'_>,
     session: &[u8; 32],
     peer: PeerId,

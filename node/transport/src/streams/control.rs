@@ -7,10 +7,10 @@ use dfnode_tracker::wire::MAX_MESSAGE_BYTES;
 use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc;
 
-use super::arrival::{Arrival, Arrivals};
-use super::close::Close;
 use super::frame::{self, FrameError};
-use super::link::Link;
+use crate::arrival::{Arrival, Arrivals};
+use crate::connection::close::Close;
+use crate::link::Link;
 
 /// The limit on queued messages. Exceeding it closes the link.
 const MAX_QUEUED_MESSAGES: usize = 4096;
@@ -20,7 +20,7 @@ const MAX_QUEUED_BYTES: usize = 16 * 1024 * 1024;
 const BATCH: usize = 32;
 
 /// An empty message, used as a keep-alive.
-pub(super) const KEEPALIVE_MESSAGE: Bytes = Bytes::new();
+pub(crate) const KEEPALIVE_MESSAGE: Bytes = Bytes::new();
 
 /// Why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

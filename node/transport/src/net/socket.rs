@@ -16,7 +16,7 @@ const PORT_RETRIES: u32 = 64;
 /// Binds UDP and TCP to one port. Only UDP is essential.
 ///
 /// For port 0 the kernel picks a free UDP port, whose number a TCP socket may hold. Then another port is tried.
-pub(super) fn bind_both(listen: SocketAddr) -> io::Result<(UdpSocket, io::Result<TcpListener>)> {
+pub(crate) fn bind_both(listen: SocketAddr) -> io::Result<(UdpSocket, io::Result<TcpListener>)> {
     let mut retries = if listen.port() == 0 { PORT_RETRIES } else { 0 };
     loop {
         let udp = bind_udp(listen)?;

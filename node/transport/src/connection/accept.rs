@@ -7,13 +7,17 @@ use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::admission::{ADMISSION_TIMEOUT, Admitted};
+use super::admission::{ADMISSION_TIMEOUT, AdmittedConnection};
 use super::close::Close;
 use super::drivers::with_driver;
 use super::handshakes::{Decision, HandshakePermit};
-use super::link::Link;
-use super::links::{Entered, KEPT, MAX_LINKS};
-use super::{Shared, admission, demux, endpoint, exchange, probe, tls};
+use super::{admission, endpoint};
+use crate::crypto::tls;
+use crate::link::Link;
+use crate::links::{KEPT, MAX_LINKS, Registration};
+use crate::net::demux;
+use crate::streams::request_reply;
+use crate::{Shared, probe};
 
 /// How often links are checked for unresponsive peers.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +29,7 @@ const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 impl Shared {
     /// Accepts connections and checks links until the transport stops.
     #[dfnode_base::compiled_once(Sync)]
-    pub(super) async fn serve(self: Arc<Self>) {
+    pub(crate) async fn serve(self: Arc<Self>) {
         let _ends = self.ended.clone().drop_guard();
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -107,7 +111,7 @@ impl Shared {
             tokio::spawn(probe::answer(Arc::clone(self), admitted));
             return Ok(());
         }
-        if exchange::speaks(&connection, tls::REQUEST_PROTOCOL) {
+        if request_reply::speaks(&connection, tls::REQUEST_PROTOCOL) {
             self.requests.enqueue(admitted);
             return Ok(());
         }
@@ -118,7 +122,10 @@ impl Shared {
     }
 
     /// Makes an admitted connection the link to its peer, if the peer that decides agrees.
-    pub(super) async fn establish(self: &Arc<Self>, mut admitted: Admitted) -> Result<Link, Close> {
+    pub(crate) async fn establish(
+        self: &Arc<Self>,
+        mut admitted: AdmittedConnection,
+    ) -> Result<Link, Close> {
         endpoint::open_window(&admitted.connection);
         let decides = self.me < admitted.peer;
         if !decides {
@@ -126,9 +133,9 @@ impl Shared {
         }
         let (link, streams) = Link::new(admitted, Clock::now());
         let before = match self.links.enter(&link, decides) {
-            Entered::Kept(before) => before,
-            Entered::Duplicate => return Err(refuse(&link, Close::Duplicate)),
-            Entered::Full => return Err(refuse(&link, Close::Busy)),
+            Registration::Kept(before) => before,
+            Registration::Duplicate => return Err(refuse(&link, Close::Duplicate)),
+            Registration::Full => return Err(refuse(&link, Close::Busy)),
         };
         let first = decides.then(|| Bytes::from_static(&[KEPT]));
         tracing::debug!(peer = %link.peer().short(), addr = %link.remote(), "linked");
@@ -151,7 +158,7 @@ fn refuse(link: &Link, why: Close) -> Close {
 }
 
 /// Waits for the deciding peer to send [`KEPT`].
-async fn await_confirmation(admitted: &mut Admitted) -> Result<(), Close> {
+async fn await_confirmation(admitted: &mut AdmittedConnection) -> Result<(), Close> {
     let mut word = [0; 1];
     let heard = timeout(ADMISSION_TIMEOUT, admitted.recv.read_exact(&mut word)).await;
     let close = match heard {

@@ -9,12 +9,12 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, TransportErrorCode};
 
-use super::Shared;
 use super::admission::{self, AdmissionError};
 use super::close::Close;
-use super::link::Link;
-use super::private_net::is_private;
-use super::tls::SERVER_NAME;
+use crate::Shared;
+use crate::crypto::tls::SERVER_NAME;
+use crate::link::Link;
+use crate::net::private_ranges::is_private;
 
 /// Addresses tried for one peer.
 const MAX_ADDRS: usize = 16;
@@ -89,7 +89,7 @@ impl ConnectError {
 
 /// Returns the open link to `expect`, or the first link that one of `addrs` leads to.
 #[dfnode_base::compiled_once(Sync)]
-pub(super) async fn connect(
+pub(crate) async fn connect(
     shared: &Arc<Shared>,
     addrs: &[SocketAddr],
     expect: Option<PeerId>,

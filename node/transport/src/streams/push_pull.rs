@@ -7,11 +7,11 @@ use dfnode_gossip::MAX_SYNC_BYTES;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 
-use super::arrival::{Arrival, Arrivals};
-use super::close::Close;
-use super::endpoint::CONTROL_PRIORITY;
 use super::frame::{self, FrameError};
-use super::link::Link;
+use crate::arrival::{Arrival, Arrivals};
+use crate::connection::close::Close;
+use crate::connection::endpoint::CONTROL_PRIORITY;
+use crate::link::Link;
 
 /// How long each of the three steps may take: 4 MiB at 3 Mbit/s.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);

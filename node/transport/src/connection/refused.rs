@@ -11,9 +11,9 @@ const MAX_REFUSED: usize = 1024;
 
 /// The expiry time of each refusal.
 #[derive(Debug, Default)]
-pub(crate) struct Refused(Mutex<BTreeMap<PeerId, Now>>);
+pub(crate) struct RefusedPeers(Mutex<BTreeMap<PeerId, Now>>);
 
-impl Refused {
+impl RefusedPeers {
     pub(crate) fn insert(&self, peer: PeerId, until: Now) {
         let mut refused = self.0.lock();
         refused.insert(peer, until);
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn a_refusal_ends_and_their_number_is_bounded() {
-        let refused = Refused::default();
+        let refused = RefusedPeers::default();
         let peer = |number: u16| {
             let mut bytes = [0; 32];
             bytes[..2].copy_from_slice(&number.to_le_bytes());

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use dfnode_base::limits::Meter;
 use dfnode_tracker::{MAX_BLOCK_BYTES, MIN_BLOCK_BYTES};
 
-use crate::block_body::BlockAnnouncement;
-use crate::block_header::BlockHeader;
+use crate::blocks::body::BlockAnnouncement;
+use crate::blocks::header::BlockHeader;
 
 /// The number of block sizes, which are powers of two.
 pub(crate) const SIZES: usize = (MAX_BLOCK_BYTES / MIN_BLOCK_BYTES).ilog2() as usize + 1;

@@ -15,8 +15,8 @@ use dfnode_gossip::PeerId;
 use parking_lot::Mutex;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, Tag, UnboundKey};
 
-use super::cluster_key::ClusterKeys;
-use super::replay::{Seen, Sender};
+use super::replay::{SeenCounters, Sender};
+use crate::cluster_key::ClusterKeys;
 
 const KEY_CONTEXT: &str = "dfnode 1 sealed packets";
 const SENDER_AT: usize = 1;
@@ -81,7 +81,7 @@ pub(crate) enum OpenError {
 
 /// A packet that a holder of the cluster key sealed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Opened<'a> {
+pub(crate) struct OpenedPacket<'a> {
     pub(crate) kind: PacketKind,
     pub(crate) from: PeerId,
     pub(crate) body: &'a [u8],
@@ -94,7 +94,7 @@ pub(crate) struct Seal {
     counter: AtomicU64,
     sealing: LessSafeKey,
     accepted: Vec<[u8; 32]>,
-    seen: Mutex<Seen>,
+    seen: Mutex<SeenCounters>,
 }
 
 impl Seal {
@@ -102,7 +102,7 @@ impl Seal {
         Self::with_salt(me, keys, ambient::random_bytes())
     }
 
-    pub(super) fn with_salt(me: PeerId, keys: &ClusterKeys, salt: [u8; 8]) -> Self {
+    pub(crate) fn with_salt(me: PeerId, keys: &ClusterKeys, salt: [u8; 8]) -> Self {
         let accepted: Vec<_> = keys
             .accepted()
             .map(|token| token.derive(KEY_CONTEXT))
@@ -143,7 +143,7 @@ impl Seal {
         &self,
         packet: &'a mut [u8],
         addr: SocketAddr,
-    ) -> Result<Opened<'a>, OpenError> {
+    ) -> Result<OpenedPacket<'a>, OpenError> {
         let (header, body) = packet
             .split_first_chunk_mut::<BODY_AT>()
             .ok_or(OpenError::Malformed)?;
@@ -172,7 +172,7 @@ impl Seal {
         {
             return Err(OpenError::Replayed);
         }
-        Ok(Opened {
+        Ok(OpenedPacket {
             kind,
             from,
             body: text,
