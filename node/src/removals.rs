@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::get::TaskView;
 use dfnode_base::ambient::unix_millis;
-use dfnode_http::Recent;
+use dfnode_http::ExpiringMap;
 use dfnode_tracker::TaskId;
 
 /// How long after a removal its announcement is expected. A host announces only a few files in a second.
@@ -18,9 +18,9 @@ pub(crate) struct Removals {
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,
     /// The [names](Self::names_of) of what was removed.
-    pub(crate) obeyed: Recent<String>,
+    pub(crate) obeyed: ExpiringMap<String>,
     /// When the last caller of each task left. An upload does not count.
-    asked: Recent<TaskId, u64>,
+    asked: ExpiringMap<TaskId, u64>,
     started_ms: u64,
     /// How many tasks commands have removed, so that lists of the cache can tell that they are outdated.
     pub(crate) count: AtomicU64,
@@ -30,8 +30,8 @@ impl Removals {
     pub(crate) fn new(url_keys: Vec<[u8; 32]>) -> Self {
         Self {
             url_keys,
-            obeyed: Recent::new(ECHO_TIME),
-            asked: Recent::new(Duration::MAX),
+            obeyed: ExpiringMap::new(ECHO_TIME),
+            asked: ExpiringMap::new(Duration::MAX),
             started_ms: unix_millis(),
             count: AtomicU64::new(0),
         }

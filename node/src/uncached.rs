@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use dfnode_api::get::Fetch;
-use dfnode_http::Recent;
+use dfnode_http::ExpiringMap;
 use dfnode_tracker::VersionId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -37,11 +37,11 @@ impl Response {
 
 /// The responses that went past the cache.
 #[derive(Debug)]
-pub(crate) struct UncachedResponses(Mutex<Recent<[u8; 32], Response>>);
+pub(crate) struct UncachedResponses(Mutex<ExpiringMap<[u8; 32], Response>>);
 
 impl UncachedResponses {
     pub(crate) const fn new() -> Self {
-        Self(Mutex::new(Recent::with_limit(Duration::MAX, MAX_URLS)))
+        Self(Mutex::new(ExpiringMap::with_limit(Duration::MAX, MAX_URLS)))
     }
 
     /// Notes a response. Call this before its caller gets a byte.

@@ -9,7 +9,7 @@ use dfnode_content::catalogue::notes::Notes;
 use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::{Base, Registries};
 use dfnode_content::upstream::credential::Credential;
-use dfnode_content::upstream::{Client, Event, KeyedLocks, Recent};
+use dfnode_content::upstream::{Client, Event, ExpiringMap, KeyedLocks};
 use dfnode_node::Handle;
 use dfnode_node::outbound::{Allowlist, TrustError};
 use dfnode_source::share::Address;
@@ -56,15 +56,15 @@ pub(crate) struct ProxyContext {
     pub(crate) client: Arc<Client>,
     pub(crate) registries: Arc<Registries>,
     /// The version of each file that its source last gave to a pod.
-    pub(crate) given_to_pods: Recent<TaskId, VersionId>,
+    pub(crate) given_to_pods: ExpiringMap<TaskId, VersionId>,
     /// The confirmed version of a public file that a client got last, by the hash of its URL.
-    pub(crate) last_given: Recent<[u8; 32], VersionId>,
+    pub(crate) last_given: ExpiringMap<[u8; 32], VersionId>,
     /// The files whose server has ignored a range, by the hash of their URL.
-    pub(crate) without_ranges: Recent<[u8; 32]>,
+    pub(crate) without_ranges: ExpiringMap<[u8; 32]>,
     /// The repositories whose last claim has failed, usually because the cluster had the blob or was reading it.
-    pub(crate) unclaimed: Recent<(Origin, String)>,
+    pub(crate) unclaimed: ExpiringMap<(Origin, String)>,
     /// The folders of the shared images that were pulled last.
-    pub(crate) image_layouts: Recent<Address, Arc<Layout>>,
+    pub(crate) image_layouts: ExpiringMap<Address, Arc<Layout>>,
     pub(crate) distrust: CertificateRejections,
     pub(crate) reviews: SetupCheckState,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -76,9 +76,9 @@ pub(crate) struct ProxyContext {
     pub(crate) s3_grants: Grants,
     pub(crate) s3_readers: Readers,
     /// The tasks that have delivered bytes for one of many ranges within the stall timeout.
-    pub(crate) advancing: Recent<TaskId>,
+    pub(crate) advancing: ExpiringMap<TaskId>,
     /// The content, by its version, of which a client has got bytes that then failed their digest.
-    pub(crate) spoilt: Recent<VersionId>,
+    pub(crate) spoilt: ExpiringMap<VersionId>,
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) timeouts: Timeouts,
     /// The upstream of mirror requests that name none.
@@ -152,11 +152,11 @@ impl ProxyContext {
             registries: Registries::new(Arc::clone(&client)),
             notes: Notes::new(node.clone(), client.tasks.clone(), client.stop.clone()),
             client,
-            given_to_pods: Recent::new(Duration::MAX),
-            last_given: Recent::new(Duration::from_hours(24)),
-            without_ranges: Recent::new(WITHOUT_RANGES_TTL),
-            unclaimed: Recent::new(UNCLAIMED_TTL),
-            image_layouts: Recent::with_limit(LAYOUT_TTL, MAX_LAYOUTS),
+            given_to_pods: ExpiringMap::new(Duration::MAX),
+            last_given: ExpiringMap::new(Duration::from_hours(24)),
+            without_ranges: ExpiringMap::new(WITHOUT_RANGES_TTL),
+            unclaimed: ExpiringMap::new(UNCLAIMED_TTL),
+            image_layouts: ExpiringMap::with_limit(LAYOUT_TTL, MAX_LAYOUTS),
             distrust: CertificateRejections::default(),
             reviews: SetupCheckState::default(),
             probing: KeyedLocks::default(),
@@ -166,8 +166,8 @@ impl ProxyContext {
             hubs: Hubs::default(),
             s3_grants: Grants::default(),
             s3_readers: Readers::default(),
-            spoilt: Recent::new(SPOILT_TTL),
-            advancing: Recent::new(config.timeouts.node),
+            spoilt: ExpiringMap::new(SPOILT_TTL),
+            advancing: ExpiringMap::new(config.timeouts.node),
             accounts: Arc::default(),
             timeouts: config.timeouts,
             mirror,

@@ -1,6 +1,6 @@
 //! An HTTP/1.1 client with connection pooling.
 
-mod questions;
+mod health_probe;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::select;
 use tokio::time::Instant;
 
-use self::questions::{TO_REGISTRY, question_for};
-use super::budgeted::Budgeted;
+use self::health_probe::{TO_REGISTRY, question_for};
 use super::classify::is_throttled;
-use super::client_certificate::CertificateRequest;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
 use super::dial::{CONNECT_LIMIT, DialError, Dialed, Dialer, Forwarding};
 use super::health::says_down;
-use super::old_tls;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
-use super::reads_on::ReadsOn;
 use super::refusals::{self, LoginAttempt};
-use super::socket::AckDeadline;
-use super::stream::Stream;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
+use crate::buffer_budget::Budgeted;
+use crate::dial::half_closed::HalfClosedStream;
+use crate::dial::socket::AckDeadline;
+use crate::dial::stream::Stream;
+use crate::tls::client_certificate::CertificateRequest;
+use crate::tls::legacy;
 
 /// Maximum size of a response head, and of a single read.
 const MAX_HEAD_BYTES: usize = 256 * 1024;
@@ -289,7 +289,7 @@ impl HttpClient {
     pub async fn explain(&self, mut error: HttpError) -> HttpError {
         if let HttpError::Tls(tls) = &mut error
             && tls.kind == TlsErrorKind::Incompatible
-            && let Some(what) = old_tls::explain(self, &tls.host).await
+            && let Some(what) = legacy::explain(self, &tls.host).await
         {
             tls.what = what;
         }
@@ -366,7 +366,7 @@ async fn start(
         .allow_obsolete_multiline_headers_in_responses(true)
         // Some programs expect their own spelling of header names.
         .preserve_header_case(true)
-        .handshake(TokioIo::new(Budgeted(ReadsOn::new(stream))))
+        .handshake(TokioIo::new(Budgeted(HalfClosedStream::new(stream))))
         .await;
     let (requests, connection) = started.map_err(|error| broken(origin, &error))?;
     // Connection errors are reported through the pending request.

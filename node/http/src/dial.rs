@@ -18,13 +18,13 @@ use tokio::net::TcpStream;
 use tokio::select;
 use tokio::time::{sleep, timeout};
 
+use self::http_proxy::HttpProxy;
+use self::routes::Routes;
+use self::socket::{Socket, keep_alive};
+use self::stream::Stream;
 use super::allowlist::{Allowlist, Forbidden};
 use super::host_dns;
-use super::http_proxy::HttpProxy;
 use super::origin::{Authority, Origin, Scheme};
-use super::routes::Routes;
-use super::socket::{Socket, keep_alive};
-use super::stream::Stream;
 use super::tls::{TlsError, TlsTrust};
 
 /// Maximum number of addresses tried per name.
@@ -448,5 +448,11 @@ fn needs_tls(authority: &Authority) -> DialError {
     DialError::Refused(authority.to_string(), io::Error::other(why))
 }
 
+pub(crate) mod half_closed;
+pub(crate) mod http_proxy;
+pub(crate) mod no_proxy;
+pub(crate) mod routes;
+pub(crate) mod socket;
+pub(crate) mod stream;
 #[cfg(test)]
 mod tests;

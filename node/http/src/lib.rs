@@ -8,7 +8,7 @@
 //! - [`ConnectionLogins`] keeps logged-in connections out of the pool.
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
-//! - [`Recent`] remembers for a while what upstreams have said, such as their authorizations.
+//! - [`ExpiringMap`] remembers for a while what upstreams have said, such as their authorizations.
 //! - [`RefusalListener`] hears of every response that may refuse a credential.
 //! - `health` records which upstreams are down, and tells them from slow ones.
 //! - `host_dns` asks the host's name servers while the DNS of a Kubernetes cluster is down.
@@ -21,58 +21,46 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 mod allowlist;
-mod budgeted;
+mod buffer_budget;
 mod classify;
 mod client;
-mod client_certificate;
 mod connection_login;
 mod cookies;
 mod dial;
-mod direct_rule;
 mod drain;
-mod engine_certificates;
+mod expiring_map;
 mod health;
 pub mod host_dns;
 mod host_pattern;
 mod http2;
-mod http_proxy;
-mod old_tls;
 pub mod origin;
-mod own_certificate;
 mod pool;
-mod reads_on;
-mod recent;
 mod redirect;
 mod refusals;
 mod resume;
-mod routes;
-mod socket;
-mod stream;
-mod system_store;
 mod tls;
-mod trust;
 mod via;
 
 pub use self::allowlist::Allowlist;
 pub use self::classify::{ResponseClass, classify};
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
+pub use self::dial::http_proxy::LOGIN_ADVICE;
+pub use self::dial::http_proxy::{HttpProxy, UnusableProxy, basic};
+pub use self::dial::no_proxy::{DirectRule, ParseDirectError};
+pub use self::dial::routes::Routes;
+pub use self::dial::socket::keep_alive;
+pub use self::dial::stream::Stream;
 pub use self::dial::{CONNECT_LIMIT, DialConfig, DialError, Dialer};
-pub use self::direct_rule::{DirectRule, ParseDirectError};
 pub use self::drain::drain;
-pub use self::health::{Incident, Incidents, Lapse, Occurrences, Wait};
+pub use self::expiring_map::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, ExpiringMap};
+pub use self::health::{Incident, Incidents, Occurrences, OutageReason, Wait};
 pub use self::host_pattern::{HostPattern, ParseHostError};
-pub use self::http_proxy::LOGIN_ADVICE;
-pub use self::http_proxy::{HttpProxy, UnusableProxy, basic};
 pub use self::http2::Http2Link;
-pub use self::recent::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Recent};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
 pub use self::refusals::{CallerRoots, LoginAttempt, RefusalListener};
 pub use self::resume::{Resume, RetryPolicy};
-pub use self::routes::Routes;
-pub use self::socket::keep_alive;
-pub use self::stream::Stream;
-pub use self::system_store::system_roots;
+pub use self::tls::system_store::system_roots;
+pub use self::tls::trust::{OWN_CA_NAME, TrustError, trusting};
 pub use self::tls::{TlsError, TlsTrust};
-pub use self::trust::{OWN_CA_NAME, TrustError, trusting};
 pub use self::via::Via;

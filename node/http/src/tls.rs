@@ -1,5 +1,12 @@
 //! TLS handshakes with servers, and messages for those that fail.
 
+pub(crate) mod client_certificate;
+pub(crate) mod engine_certificates;
+pub(crate) mod legacy;
+pub(crate) mod pinned_certificate;
+pub(crate) mod system_store;
+pub(crate) mod trust;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -17,9 +24,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use self::trust::{TrustError, read_all, trusting_named};
 use super::origin::Authority;
-use super::trust::{TrustError, read_all, trusting_named};
-use super::{engine_certificates, system_store};
 
 /// The message for a server that identifies its clients by their certificates.
 pub(super) const NO_CERTIFICATE: &str =

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::origin::Origin;
-use dfnode_http::{Lapse, Routes, Wait};
+use dfnode_http::{OutageReason, Routes, Wait};
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
@@ -296,8 +296,8 @@ impl RequestContext<'_> {
         self.http.patience
     }
 
-    pub(super) async fn lapse(&self, wait: Wait) -> Lapse {
-        self.client.lapse(&self.start.url, wait).await
+    pub(super) async fn outage_reason(&self, wait: Wait) -> OutageReason {
+        self.client.outage_reason(&self.start.url, wait).await
     }
 
     /// Whether a registry or hub refuses the token, which it would do to any other kind of request too.

@@ -55,7 +55,7 @@ use bytes::Bytes;
 use dfnode_base::limits::Meter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
-use dfnode_http::{HttpClient, Lapse, Routes, Wait};
+use dfnode_http::{HttpClient, OutageReason, Routes, Wait};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -229,7 +229,7 @@ impl Source {
 
     /// Returns when something may stand in for the answer of the request's server. Run it beside the request.
     #[doc(hidden)]
-    pub async fn lapse(&self, request: &ReadRequest, wait: Wait) -> Lapse {
+    pub async fn outage_reason(&self, request: &ReadRequest, wait: Wait) -> OutageReason {
         // Only the server matters, but only a file has a web address.
         let mut file = request.what.url.clone();
         if file.path().ends_with('/') {
@@ -237,7 +237,7 @@ impl Source {
         }
         let context = endpoint_of(&file).and_then(|endpoint| self.http.context(endpoint, request));
         match context {
-            Ok(context) => context.lapse(wait).await,
+            Ok(context) => context.outage_reason(wait).await,
             // The request itself fails with this error.
             Err(_) => std::future::pending().await,
         }

@@ -20,7 +20,7 @@ use dfnode_api::access::{Credential, Refusals, is_denial, task_of};
 use dfnode_api::get::Fetch;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_http::{AUTHORIZATION_TTL, Recent};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_source::hubs::HubPath;
 use dfnode_source::pack::is_in_store;
 use dfnode_source::share::is_share;
@@ -84,7 +84,7 @@ pub(crate) struct Answers {
     credential_key: [u8; 32],
     news: Arc<Notifications>,
     /// The responses from which a job has built a public pack. Each confirms its file once, when the job takes that out.
-    pub(crate) packed: Recent<TaskId, (Content, Freshness)>,
+    pub(crate) packed: ExpiringMap<TaskId, (Content, Freshness)>,
     /// Signals every change.
     pub(crate) changes: watch::Sender<()>,
 }
@@ -126,7 +126,7 @@ impl Answers {
             clock,
             credential_key,
             news,
-            packed: Recent::new(AUTHORIZATION_TTL),
+            packed: ExpiringMap::new(AUTHORIZATION_TTL),
             changes: watch::Sender::new(()),
         }
     }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::limits::Limiter;
-use dfnode_http::Recent;
+use dfnode_http::ExpiringMap;
 use futures::future::{BoxFuture, Shared};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
@@ -51,15 +51,15 @@ pub(crate) struct Packs {
     pub(crate) listed: ListedPages,
     started: Instant,
     /// The turns of each user's readers. A user's slow store must not hold up other users.
-    turns: Recent<u32, Arc<Semaphore>>,
+    turns: ExpiringMap<u32, Arc<Semaphore>>,
     /// The places of the downloads that keep their pack's files.
     kept: Arc<Semaphore>,
     /// Held while a pack is dissolved, during which its files are in memory.
     dissolving: Arc<Mutex<()>>,
     /// The hints of each bucket.
-    hints: Recent<String, SharedHints>,
+    hints: ExpiringMap<String, SharedHints>,
     /// The folders of which this host has lately left a hint.
-    hinted: Recent<String>,
+    hinted: ExpiringMap<String>,
     /// The node's limit on uploads, unless it never uploads.
     upload: Option<Limiter>,
 }
@@ -69,11 +69,11 @@ impl Packs {
         Self {
             listed: ListedPages::new(),
             started: Instant::now(),
-            turns: Recent::new(Duration::MAX),
+            turns: ExpiringMap::new(Duration::MAX),
             kept: Arc::new(Semaphore::new(MAX_KEPT)),
             dissolving: Arc::default(),
-            hints: Recent::new(HINTS_LIFETIME),
-            hinted: Recent::new(Duration::from_mins(1)),
+            hints: ExpiringMap::new(HINTS_LIFETIME),
+            hinted: ExpiringMap::new(Duration::from_mins(1)),
             upload,
         }
     }

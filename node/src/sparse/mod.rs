@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_gossip::Member;
-use dfnode_http::Recent;
+use dfnode_http::ExpiringMap;
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -52,15 +52,15 @@ pub(crate) struct ClusterCopies {
 /// What a node remembers of the files that are read in ranges.
 #[derive(Debug)]
 pub(crate) struct RangeReaders {
-    patterns: Mutex<Recent<TaskId, Pattern>>,
-    answers: Mutex<Recent<TaskId, Answer>>,
+    patterns: Mutex<ExpiringMap<TaskId, Pattern>>,
+    answers: Mutex<ExpiringMap<TaskId, Answer>>,
 }
 
 impl Default for RangeReaders {
     fn default() -> Self {
         Self {
-            patterns: Mutex::new(Recent::with_limit(PATTERN_TTL, MAX_FILES)),
-            answers: Mutex::new(Recent::with_limit(ANSWER_TTL, MAX_FILES)),
+            patterns: Mutex::new(ExpiringMap::with_limit(PATTERN_TTL, MAX_FILES)),
+            answers: Mutex::new(ExpiringMap::with_limit(ANSWER_TTL, MAX_FILES)),
         }
     }
 }

@@ -8,7 +8,7 @@ use dfnode_content::registry::outage;
 use dfnode_content::registry::timeouts::DOCKER_PING_TIMEOUT;
 use dfnode_content::upstream::UpstreamError;
 use dfnode_content::upstream::hosts::Verdict;
-use dfnode_http::{Lapse, Wait};
+use dfnode_http::{OutageReason, Wait};
 use dfnode_node::outbound::HttpError;
 use tokio::select;
 use tokio::task::spawn_blocking;
@@ -127,12 +127,12 @@ pub(super) async fn unless_served_stale<T>(
     let is_silent = async {
         let is_hub = shared.servers().hubs_at(origin).next().is_some();
         let path = if is_hub { "/" } else { "/v2/" };
-        connections.lapse(origin, path, Wait::BRIEF).await;
+        connections.outage_reason(origin, path, Wait::BRIEF).await;
         if can_serve_stale(shared, origin).await {
             return true;
         }
         let wait = Wait::PATIENT.before(DOCKER_PING_TIMEOUT);
-        if connections.lapse(origin, path, wait).await == Lapse::Down {
+        if connections.outage_reason(origin, path, wait).await == OutageReason::Down {
             let silence = UpstreamError::Silent(target.to_string());
             shared.client.observe(target, false, Err(&silence));
         }

@@ -42,12 +42,12 @@ pub(super) async fn serve(
         return asking.await.0;
     };
     let is_down = |(answer, _): &(Response<Body>, _)| is_unavailable(answer.status());
-    let recall = |lapse| {
+    let recall = |outage_reason| {
         Box::pin(stale_if_error::listing(
             shared,
             &top,
             (&asked, &form),
-            lapse,
+            outage_reason,
         ))
     };
     let count = |noted| {
@@ -55,7 +55,7 @@ pub(super) async fn serve(
         noted
     };
     let (connections, wait) = (&shared.client.connections, Notes::wait_for_listings());
-    let lapsing = connections.lapse(&site.origin, "/", wait);
+    let lapsing = connections.outage_reason(&site.origin, "/", wait);
     let (answer, page) = match shared
         .notes
         .ask_or_recall(&top.endpoint, asking, lapsing, is_down, recall)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, WantedFiles};
-use dfnode_http::{Body, Lapse};
+use dfnode_http::{Body, OutageReason};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{HubPath, is_hash};
 use hyper::{Request, Response};
@@ -41,7 +41,7 @@ pub(super) async fn listing(
     shared: &ProxyContext,
     top: &HubPath,
     (asked, form): (&Request<()>, &[u8]),
-    lapse: Option<Lapse>,
+    outage_reason: Option<OutageReason>,
 ) -> Option<Response<Body>> {
     let uri = asked.uri();
     let (listing, mut place) =
@@ -58,7 +58,7 @@ pub(super) async fn listing(
         .as_str()
         .replacen(&top.name(), &place.name(), 1);
     let caller = fetch_of(shared, &place, asked.headers())?;
-    let repository = repository(&place)?.for_caller(&caller, lapse).await;
+    let repository = repository(&place)?.for_caller(&caller, outage_reason).await;
     let tree = async {
         let listing = listing?;
         let (commit, tree, meaning) = repository.recall_tree(WantedFiles::Unstated).await?;

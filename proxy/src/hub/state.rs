@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::upstream::credential::Credential;
-use dfnode_http::{AUTHORIZATION_TTL, Recent};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_source::hubs::{File, HubPath};
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -34,13 +34,13 @@ pub(super) fn repository_key(place: &HubPath) -> Key {
 #[derive(Debug)]
 pub(crate) struct Hubs {
     /// The files that a HEAD was answered for. Each authorizes one GET.
-    pub(super) announced: Recent<(Credential, Key), (File, DescribedBy)>,
+    pub(super) announced: ExpiringMap<(Credential, Key), (File, DescribedBy)>,
     /// What the hub last said of each file, for sparse readers. An entry authorizes nothing.
-    pub(super) described: Recent<(Credential, Key), File>,
+    pub(super) described: ExpiringMap<(Credential, Key), File>,
     /// When the listing of each repository was last relayed.
-    pub(super) listed: Recent<Key, Instant>,
+    pub(super) listed: ExpiringMap<Key, Instant>,
     /// The files in git whose response has broken off after unchecked bytes.
-    pub(super) broken_off: Recent<Key>,
+    pub(super) broken_off: ExpiringMap<Key>,
     abandoned: Arc<Semaphore>,
 }
 
@@ -80,10 +80,10 @@ impl<T: Send + 'static> Drop for OpenRequest<'_, T> {
 impl Default for Hubs {
     fn default() -> Self {
         Self {
-            announced: Recent::new(AUTHORIZATION_TTL),
-            described: Recent::new(AUTHORIZATION_TTL),
-            listed: Recent::new(LISTING_TTL),
-            broken_off: Recent::new(RESUMPTION_TIME),
+            announced: ExpiringMap::new(AUTHORIZATION_TTL),
+            described: ExpiringMap::new(AUTHORIZATION_TTL),
+            listed: ExpiringMap::new(LISTING_TTL),
+            broken_off: ExpiringMap::new(RESUMPTION_TIME),
             abandoned: Arc::new(Semaphore::new(MAX_ABANDONED)),
         }
     }

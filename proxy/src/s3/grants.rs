@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_content::upstream::KeyedLocks;
-use dfnode_http::{AUTHORIZATION_TTL, Recent};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_tracker::VersionId;
 use hyper::header::{HeaderMap, HeaderValue};
 use url::Url;
@@ -21,20 +21,20 @@ pub(super) struct Grant {
 /// The grants of one listener, by [identity](super::request::identity).
 #[derive(Debug)]
 pub(crate) struct Grants {
-    pub(super) granted: Recent<[u8; 32], Arc<Grant>>,
+    pub(super) granted: ExpiringMap<[u8; 32], Arc<Grant>>,
     pub(super) asking: KeyedLocks<[u8; 32]>,
     /// The folders in which a request without a credential has failed. That saves a refused request for each of their objects.
-    closed: Recent<[u8; 32]>,
-    failures: Recent<[u8; 32]>,
+    closed: ExpiringMap<[u8; 32]>,
+    failures: ExpiringMap<[u8; 32]>,
 }
 
 impl Default for Grants {
     fn default() -> Self {
         Self {
-            granted: Recent::new(AUTHORIZATION_TTL),
+            granted: ExpiringMap::new(AUTHORIZATION_TTL),
             asking: KeyedLocks::default(),
-            closed: Recent::new(AUTHORIZATION_TTL),
-            failures: Recent::new(AUTHORIZATION_TTL),
+            closed: ExpiringMap::new(AUTHORIZATION_TTL),
+            failures: ExpiringMap::new(AUTHORIZATION_TTL),
         }
     }
 }

@@ -65,7 +65,9 @@ impl<'a> StaleRequest<'a> {
     ) -> ControlFlow<Response<Body>, Response<Body>> {
         let (connections, path) = (&self.shared.client.connections, self.request.uri().path());
         let after_silence = async {
-            connections.lapse(self.origin, path, Wait::PATIENT).await;
+            connections
+                .outage_reason(self.origin, path, Wait::PATIENT)
+                .await;
             Box::pin(self.respond()).await
         };
         let answer = select! {

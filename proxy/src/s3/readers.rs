@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use dfnode_content::upstream::Recent;
+use dfnode_content::upstream::ExpiringMap;
 use parking_lot::Mutex;
 
 /// The limit on the bytes ahead of a client. It is also never more than the client has read.
@@ -15,11 +15,11 @@ pub(super) const IDLE_TTL: Duration = Duration::from_mins(1);
 
 /// The run of each version that is being read.
 #[derive(Debug)]
-pub(crate) struct Readers(Mutex<Recent<[u8; 32], Run>>);
+pub(crate) struct Readers(Mutex<ExpiringMap<[u8; 32], Run>>);
 
 impl Default for Readers {
     fn default() -> Self {
-        Self(Mutex::new(Recent::new(IDLE_TTL)))
+        Self(Mutex::new(ExpiringMap::new(IDLE_TTL)))
     }
 }
 

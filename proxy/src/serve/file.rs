@@ -230,7 +230,7 @@ async fn after_silence(
     wanted: RequestedRange,
 ) -> Option<Response<Body>> {
     let (connections, path) = (&shared.client.connections, request.uri().path());
-    connections.lapse(origin, path, Wait::PATIENT).await;
+    connections.outage_reason(origin, path, Wait::PATIENT).await;
     let silence = UpstreamError::Silent(origin.authority.to_string());
     Box::pin(without_source(
         shared,

@@ -70,7 +70,7 @@ pub(crate) async fn read(
     let got = select! {
         got = redirect::send(&shared.client, origin, request) => got.ok()?,
         // The shared way can do without the upstream.
-        _ = connections.lapse(origin, &path, Wait::PATIENT) => return None,
+        _ = connections.outage_reason(origin, &path, Wait::PATIENT) => return None,
     };
     let total = Some(length);
     (held(got.answer.status(), got.answer.headers()) == Held::Part { first, last, total })

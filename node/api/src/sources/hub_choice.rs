@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use dfnode_credentials::User;
-use dfnode_http::{AUTHORIZATION_TTL, Recent, Wait};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap, Wait};
 use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_source::{Entry, Page, normalize, secrets};
 use dfnode_tracker::SourceFailure;
@@ -34,14 +34,14 @@ type Verdict = Arc<OnceCell<bool>>;
 /// What a node remembers about the hubs of names.
 #[derive(Debug)]
 pub(super) struct HubMemory {
-    verdicts: Mutex<Recent<[u8; 32], Verdict>>,
+    verdicts: Mutex<ExpiringMap<[u8; 32], Verdict>>,
     pins: Mutex<PinnedHubs>,
 }
 
 impl HubMemory {
     pub(super) fn new() -> Self {
         Self {
-            verdicts: Mutex::new(Recent::new(AUTHORIZATION_TTL)),
+            verdicts: Mutex::new(ExpiringMap::new(AUTHORIZATION_TTL)),
             pins: Mutex::default(),
         }
     }

@@ -103,7 +103,7 @@ impl Probe<'_> {
         select! {
             biased;
             answer = asking => Ok(answer),
-            _ = Box::pin(self.source.lapse(read, self.wait)) => Err(HubDown),
+            _ = Box::pin(self.source.outage_reason(read, self.wait)) => Err(HubDown),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::notes::Notes;
-use dfnode_http::{AUTHORIZATION_TTL, Recent};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_node::Warning;
 use dfnode_node::store::UnsavedHold;
 use parking_lot::Mutex;
@@ -49,7 +49,7 @@ pub(crate) struct Jobs {
     pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
     pub(super) stalls: Stalls,
     /// The users whom a hub has lately let read a private model, each with its family and endpoint.
-    pub(crate) readers: Recent<(u32, String, String)>,
+    pub(crate) readers: ExpiringMap<(u32, String, String)>,
     pub(super) copies: Semaphore,
     pub(super) fed: Arc<Semaphore>,
     /// The jobs whose source this process reads.
@@ -78,7 +78,7 @@ impl Jobs {
             surveys: Mutex::default(),
             catalogued: Arc::default(),
             stalls: Stalls::default(),
-            readers: Recent::new(AUTHORIZATION_TTL),
+            readers: ExpiringMap::new(AUTHORIZATION_TTL),
             copies: Semaphore::new(MAX_COPIES),
             fed: Arc::new(Semaphore::new(MAX_FED)),
             reading: Mutex::default(),

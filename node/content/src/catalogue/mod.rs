@@ -72,7 +72,7 @@ pub(crate) use self::marks::LookupOnly;
 pub use self::presence::look_for;
 pub use self::search::Presence;
 use crate::registry::pending::PendingNotes;
-use crate::upstream::{KeyedLocks, Recent};
+use crate::upstream::{ExpiringMap, KeyedLocks};
 
 /// The catalogue's place in the data folder.
 const FOLDER: &str = "catalogue";
@@ -97,10 +97,10 @@ pub struct Catalogue {
     local: ObserverHandle,
     shelf: Arc<EntryStore>,
     /// The repositories that were lately entered as public.
-    public: Recent<String>,
+    public: ExpiringMap<String>,
     /// The proxy's listeners, `get` and jobs take turns to number the versions of a name.
     numbering: KeyedLocks<[u8; 32]>,
-    sightings: Recent<[u8; 32], LastVersion>,
+    sightings: ExpiringMap<[u8; 32], LastVersion>,
     /// The notes of images that the proxy and jobs have yet to write.
     pub(crate) pending: PendingNotes,
 }
@@ -113,9 +113,9 @@ impl Catalogue {
             Arc::new(Self {
                 local,
                 shelf,
-                public: Recent::new(RENEWAL),
+                public: ExpiringMap::new(RENEWAL),
                 numbering: KeyedLocks::default(),
-                sightings: Recent::new(RENEWAL),
+                sightings: ExpiringMap::new(RENEWAL),
                 pending: PendingNotes::default(),
             })
         });

@@ -89,7 +89,7 @@ async fn fetch_token_for(
     select! {
         biased;
         fetched = fetching => fetched,
-        _ = client.connections.lapse(&origin, url.path(), alternative.0) => {
+        _ = client.connections.outage_reason(&origin, url.path(), alternative.0) => {
             Err(UpstreamError::Silent(origin.authority.to_string()))
         }
     }

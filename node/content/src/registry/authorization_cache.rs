@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_base::metrics::Metrics;
 use dfnode_http::origin::Origin;
-use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, Recent};
+use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, ExpiringMap};
 use dfnode_node::ambient;
 
 use crate::upstream::credential::Credential;
@@ -21,7 +21,7 @@ pub struct Key([u8; 32]);
 pub struct AuthorizationCache {
     key: [u8; 32],
     /// The length of each authorized blob.
-    lengths: Recent<Key, u64>,
+    lengths: ExpiringMap<Key, u64>,
     metrics: Metrics,
 }
 
@@ -29,7 +29,7 @@ impl AuthorizationCache {
     pub(crate) fn new(metrics: Metrics) -> Self {
         Self {
             key: ambient::random_bytes(),
-            lengths: Recent::with_limit(AUTHORIZATION_TTL_SOURCE_DOWN, MAX_AUTHORIZATIONS),
+            lengths: ExpiringMap::with_limit(AUTHORIZATION_TTL_SOURCE_DOWN, MAX_AUTHORIZATIONS),
             metrics,
         }
     }

@@ -21,7 +21,7 @@ use super::ContentPath;
 use super::pending::Count;
 use crate::image::DOCKER_HUB;
 use crate::image::manifest::Manifest;
-use crate::upstream::Recent;
+use crate::upstream::ExpiringMap;
 use crate::upstream::credential::route_of;
 
 pub(super) const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -200,13 +200,13 @@ pub struct Images {
     waiting: Mutex<BTreeMap<Origin, Vec<ObservedResponse>>>,
     /// Signals that a refusal has joined a queue.
     refused: Notify,
-    roots: Recent<Part, Root>,
+    roots: ExpiringMap<Part, Root>,
     /// The repositories that refused a request without a login, and whether they gave that content to a client.
-    pub(crate) closed: Recent<(Origin, String), bool>,
+    pub(crate) closed: ExpiringMap<(Origin, String), bool>,
     /// The registries that sent a client to their token server, and have seen no token since.
-    pub(crate) challenging: Recent<Origin>,
+    pub(crate) challenging: ExpiringMap<Origin>,
     /// The hosts for which no member had a [note](REGISTRY_NOTE).
-    pub(crate) unnoted: Recent<Origin>,
+    pub(crate) unnoted: ExpiringMap<Origin>,
 }
 
 impl Images {
@@ -214,10 +214,10 @@ impl Images {
         Self {
             waiting: Mutex::new(BTreeMap::new()),
             refused: Notify::const_new(),
-            roots: Recent::new(PULL_TIME),
-            closed: Recent::new(RECHECK_AGE),
-            challenging: Recent::new(RECHECK_AGE),
-            unnoted: Recent::new(UNNOTED_AGE),
+            roots: ExpiringMap::new(PULL_TIME),
+            closed: ExpiringMap::new(RECHECK_AGE),
+            challenging: ExpiringMap::new(RECHECK_AGE),
+            unnoted: ExpiringMap::new(UNNOTED_AGE),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, Lapse, ResponseClass, Wait, classify};
+use dfnode_http::{Body, OutageReason, ResponseClass, Wait, classify};
 use dfnode_node::OutagePulls;
 use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
@@ -82,13 +82,13 @@ pub async fn ask(
     let answered = select! {
         biased;
         answered = &mut asking => Ok(answered),
-        lapse = client.connections.lapse(origin, request.uri().path(), wait) => Err(lapse),
+        outage_reason = client.connections.outage_reason(origin, request.uri().path(), wait) => Err(outage_reason),
     };
     let health = match &answered {
         Ok(answered) => observe(registries, origin, request, answered),
         Err(_) => Health::Down,
     };
-    let is_down = matches!(health, Health::Down) && !matches!(answered, Err(Lapse::Late));
+    let is_down = matches!(health, Health::Down) && !matches!(answered, Err(OutageReason::Late));
     let noted = match health {
         Health::Up => None,
         Health::Down if has_alternative => {
@@ -124,7 +124,10 @@ pub async fn ask(
         }
     };
     if is_down || noted.is_some() {
-        let cause = answered.as_ref().err().map_or("", |lapse| lapse.cause());
+        let cause = answered
+            .as_ref()
+            .err()
+            .map_or("", |outage_reason| outage_reason.cause());
         client.node.hooks().incidents().add(
             Incident::Down,
             &client.hosts.public_name(host).to_string(),
@@ -179,7 +182,7 @@ async fn has_no_tokens(
             }
             fetched => fetched.is_err_and(|error| error.is_outage()),
         },
-        lapse = client.connections.lapse(&origin, url.path(), wait) => lapse == Lapse::Down,
+        outage_reason = client.connections.outage_reason(&origin, url.path(), wait) => outage_reason == OutageReason::Down,
     }
 }
 

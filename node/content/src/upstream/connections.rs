@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin, Scheme};
-use dfnode_http::{Body, Http2Link, Lapse, Wait, classify};
+use dfnode_http::{Body, Http2Link, OutageReason, Wait, classify};
 use dfnode_node::outbound::{DialError, HttpClient, HttpError, Stream};
 use futures::FutureExt as _;
 use hyper::body::Incoming;
@@ -123,9 +123,9 @@ impl Connections {
         self.client.dialer().check(origin, CHECK_LIMIT).await
     }
 
-    /// See [`HttpClient::lapse`].
-    pub async fn lapse(&self, origin: &Origin, path: &str, wait: Wait) -> Lapse {
-        self.client.lapse(origin, path, wait).await
+    /// See [`HttpClient::outage_reason`].
+    pub async fn outage_reason(&self, origin: &Origin, path: &str, wait: Wait) -> OutageReason {
+        self.client.outage_reason(origin, path, wait).await
     }
 
     /// Opens a raw byte stream to `authority` for a CONNECT with these headers.

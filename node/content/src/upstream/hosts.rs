@@ -9,7 +9,7 @@ use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Recent;
+use super::ExpiringMap;
 
 /// Public registries and their token servers.
 const PUBLIC: &[&str] = &[
@@ -62,11 +62,11 @@ pub struct Hosts {
     listed: watch::Sender<Vec<HostPattern>>,
     /// The hubs, stores and package servers.
     of_tools: watch::Sender<Vec<HostPattern>>,
-    verdicts: Recent<Authority, (Instant, Verdict)>,
-    certificate_requests: Recent<Authority>,
-    handshakes: Recent<Authority>,
+    verdicts: ExpiringMap<Authority, (Instant, Verdict)>,
+    certificate_requests: ExpiringMap<Authority>,
+    handshakes: ExpiringMap<Authority>,
     /// The hosts that have answered a request of a pull.
-    pub(super) pulled_from: Recent<Authority>,
+    pub(super) pulled_from: ExpiringMap<Authority>,
 }
 
 impl Hosts {
@@ -75,10 +75,10 @@ impl Hosts {
         let hosts = Self {
             listed: watch::Sender::default(),
             of_tools: watch::Sender::default(),
-            verdicts: Recent::new(Duration::MAX),
-            certificate_requests: Recent::new(CERTIFICATE_AGE),
-            handshakes: Recent::new(HANDSHAKE_AGE),
-            pulled_from: Recent::new(Duration::MAX),
+            verdicts: ExpiringMap::new(Duration::MAX),
+            certificate_requests: ExpiringMap::new(CERTIFICATE_AGE),
+            handshakes: ExpiringMap::new(HANDSHAKE_AGE),
+            pulled_from: ExpiringMap::new(Duration::MAX),
         };
         hosts.list(further);
         hosts

@@ -19,7 +19,7 @@ pub mod trace_parent;
 mod unshared;
 
 pub(crate) use self::client::ANSWER_LIMIT;
-pub use dfnode_http::Recent;
+pub use dfnode_http::ExpiringMap;
 
 pub use self::client::{Client, ClientConfig, Event};
 pub use self::connections::{Connections, UpstreamError, is_unavailable};

@@ -108,7 +108,7 @@ pub(crate) async fn follow(
         let answered = select! {
             biased;
             answered = client.send_in_time(&origin, copy(&request)) => answered,
-            _ = client.connections.lapse(&origin, "/", Wait::PATIENT), if stops_at_silence => {
+            _ = client.connections.outage_reason(&origin, "/", Wait::PATIENT), if stops_at_silence => {
                 Err(UpstreamError::Silent(origin.authority.to_string()))
             }
         };

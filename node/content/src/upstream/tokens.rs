@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use url::Url;
 
 use super::hosts::{Hosts, Verdict};
-use super::{KeyedLocks, Recent};
+use super::{ExpiringMap, KeyedLocks};
 
 /// Maximum number of token endpoints remembered.
 const MAX_REALMS: usize = 256;
@@ -46,7 +46,7 @@ pub struct Tokens {
     realms: Mutex<BTreeSet<(Origin, String)>>,
     in_flight: Mutex<BTreeMap<[u8; 32], PendingToken>>,
     /// The node's own tokens, by registry and repository.
-    pub(crate) anonymous: Recent<(Origin, String), HeaderValue>,
+    pub(crate) anonymous: ExpiringMap<(Origin, String), HeaderValue>,
     pub(crate) fetching: KeyedLocks<(Origin, String)>,
 }
 
@@ -56,7 +56,7 @@ impl Default for Tokens {
             key: ambient::random_bytes(),
             realms: Mutex::default(),
             in_flight: Mutex::default(),
-            anonymous: Recent::new(ANONYMOUS_AGE),
+            anonymous: ExpiringMap::new(ANONYMOUS_AGE),
             fetching: KeyedLocks::default(),
         }
     }

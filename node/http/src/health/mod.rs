@@ -16,7 +16,7 @@ use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 
 pub use self::incidents::{Incident, Incidents, Occurrences};
-pub use self::watch::{Lapse, Wait};
+pub use self::watch::{OutageReason, Wait};
 pub(crate) use self::watch::{PERIOD, Stage, Watch};
 use crate::classify::classify;
 use crate::origin::Origin;

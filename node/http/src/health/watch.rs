@@ -60,14 +60,14 @@ impl Wait {
 
 /// Why a caller need not wait any longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lapse {
+pub enum OutageReason {
     /// The server is down.
     Down,
     /// The server may be alive, but the client is about to give up.
     Late,
 }
 
-impl Lapse {
+impl OutageReason {
     /// The cause in the list of problems.
     pub const fn cause(self) -> &'static str {
         match self {
@@ -139,7 +139,12 @@ impl Watch {
     }
 
     /// Whether the caller that `came` has waited enough.
-    pub(crate) fn lapse(&self, now: Instant, came: Instant, wait: Wait) -> Option<Lapse> {
+    pub(crate) fn outage_reason(
+        &self,
+        now: Instant,
+        came: Instant,
+        wait: Wait,
+    ) -> Option<OutageReason> {
         let has_had_its_chance = self
             .asked
             .is_some_and(|asked| now >= asked.min(came) + LAST_CHANCE);
@@ -148,9 +153,9 @@ impl Watch {
             .silence
             .is_some_and(|(_, since)| now - since + Wait::LATE >= wait.silence);
         if is_silent && has_had_its_chance {
-            return Some(Lapse::Down);
+            return Some(OutageReason::Down);
         }
-        (now - came >= wait.limit).then_some(Lapse::Late)
+        (now - came >= wait.limit).then_some(OutageReason::Late)
     }
 }
 
@@ -166,14 +171,14 @@ mod tests {
         watch: &mut Watch,
         wait: Wait,
         server: impl Fn(&mut Watch, Instant, u128),
-    ) -> Option<(Lapse, u128)> {
+    ) -> Option<(OutageReason, u128)> {
         let came = *now;
         (0..2000).find_map(|_| {
             *now += TICK;
             watch.begins_question(*now, came);
             let waited = (*now - came).as_millis();
             server(watch, *now, waited);
-            Some((watch.lapse(*now, came, wait)?, waited))
+            Some((watch.outage_reason(*now, came, wait)?, waited))
         })
     }
 
@@ -184,7 +189,7 @@ mod tests {
         assert_eq!(wait(Wait::PATIENT), None);
         for _ in 0..2 {
             let of_hub = Wait::PATIENT.before(Duration::from_secs(10));
-            assert_eq!(wait(of_hub), Some((Lapse::Late, 8800)));
+            assert_eq!(wait(of_hub), Some((OutageReason::Late, 8800)));
         }
     }
 
@@ -195,7 +200,7 @@ mod tests {
         for (pause, expected) in [(0, 27_500), (0, 1000), (30, 1000), (60, 27_500)] {
             now += Duration::from_secs(pause);
             let waited = wait_from(&mut now, &mut watch, Wait::PATIENT, hung);
-            assert_eq!(waited, Some((Lapse::Down, expected)));
+            assert_eq!(waited, Some((OutageReason::Down, expected)));
         }
     }
 
@@ -203,8 +208,8 @@ mod tests {
     fn an_impatient_caller_shortens_no_other_wait() {
         let (mut now, mut watch) = (Instant::now(), Watch::default());
         let mut wait = |wait| wait_from(&mut now, &mut watch, wait, |_, _, _| ());
-        assert_eq!(wait(Wait::BRIEF), Some((Lapse::Down, 5000)));
-        assert_eq!(wait(Wait::PATIENT), Some((Lapse::Down, 22_500)));
+        assert_eq!(wait(Wait::BRIEF), Some((OutageReason::Down, 5000)));
+        assert_eq!(wait(Wait::PATIENT), Some((OutageReason::Down, 22_500)));
     }
 
     #[test]
@@ -221,6 +226,6 @@ mod tests {
             Wait::PATIENT,
             slow,
         );
-        assert_eq!(waited, Some((Lapse::Down, 102_500)));
+        assert_eq!(waited, Some((OutageReason::Down, 102_500)));
     }
 }

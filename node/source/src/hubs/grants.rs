@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::{AUTHORIZATION_TTL, Recent};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_tracker::SourceFailure;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
@@ -61,7 +61,7 @@ pub(super) struct Gate {
 
 /// What hubs have lately answered, by repository and credential.
 #[derive(Debug)]
-pub(crate) struct Grants(Mutex<Recent<Key, Arc<Answers>>>);
+pub(crate) struct Grants(Mutex<ExpiringMap<Key, Arc<Answers>>>);
 
 /// What a hub has answered to one credential about one repository.
 #[derive(Debug)]
@@ -69,9 +69,9 @@ pub(super) struct Answers {
     /// It is locked while a grant is sought that may extend, so that other files wait for the outcome.
     turn: tokio::sync::Mutex<()>,
     /// By revision, because an owner adds a gate before the files that need it.
-    gates: Recent<String, Gate>,
+    gates: ExpiringMap<String, Gate>,
     /// By revision and folder.
-    extending: Recent<(String, String), Grant>,
+    extending: ExpiringMap<(String, String), Grant>,
     refusals: Mutex<Refusals>,
 }
 
@@ -94,7 +94,10 @@ fn path_key(place: &HubPath) -> Key {
 
 impl Default for Grants {
     fn default() -> Self {
-        Self(Mutex::new(Recent::with_limit(IDLE_TTL, MAX_REPOSITORIES)))
+        Self(Mutex::new(ExpiringMap::with_limit(
+            IDLE_TTL,
+            MAX_REPOSITORIES,
+        )))
     }
 }
 
@@ -104,8 +107,8 @@ impl Grants {
         let answers = all.get(&key).unwrap_or_else(|| {
             Arc::new(Answers {
                 turn: tokio::sync::Mutex::default(),
-                gates: Recent::with_limit(AUTHORIZATION_TTL, MAX_SCOPES),
-                extending: Recent::with_limit(AUTHORIZATION_TTL, MAX_SCOPES),
+                gates: ExpiringMap::with_limit(AUTHORIZATION_TTL, MAX_SCOPES),
+                extending: ExpiringMap::with_limit(AUTHORIZATION_TTL, MAX_SCOPES),
                 refusals: Mutex::default(),
             })
         });

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_http::Recent;
+use dfnode_http::ExpiringMap;
 use dfnode_tracker::{TaskId, VersionId};
 
 /// The limit on remembered tasks, and on files. The oldest go first.
@@ -16,16 +16,16 @@ const MAX_ENTRIES: usize = 4096;
 /// The versions that callers have got. A file is named by its task without a credential.
 pub(super) struct Copies {
     /// The last version of each task.
-    given: Recent<TaskId, VersionId>,
+    given: ExpiringMap<TaskId, VersionId>,
     /// The version of each file that was last new to one of its tasks, and when.
-    newest: Recent<TaskId, (VersionId, Now)>,
+    newest: ExpiringMap<TaskId, (VersionId, Now)>,
 }
 
 impl Copies {
     pub(super) const fn new() -> Self {
         Self {
-            given: Recent::with_limit(Duration::MAX, MAX_ENTRIES),
-            newest: Recent::with_limit(Duration::MAX, MAX_ENTRIES),
+            given: ExpiringMap::with_limit(Duration::MAX, MAX_ENTRIES),
+            newest: ExpiringMap::with_limit(Duration::MAX, MAX_ENTRIES),
         }
     }
 

@@ -10,7 +10,7 @@ use dfnode_api::access::task_of;
 use dfnode_api::get::{Caller, Fetch, GetError, Outcome};
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::{Clock, seed, unix_millis};
-use dfnode_http::Recent;
+use dfnode_http::ExpiringMap;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::pack::is_in_store;
 use dfnode_tracker::TaskId;
@@ -117,14 +117,14 @@ pub(super) struct Batch {
 pub(super) struct Batches {
     all: Vec<Batch>,
     /// The id and the audience of each folder that a user has lately listed, by a hash of the user and the URL.
-    listed: Recent<[u8; 32], (TaskId, Audience)>,
+    listed: ExpiringMap<[u8; 32], (TaskId, Audience)>,
 }
 
 impl Default for Batches {
     fn default() -> Self {
         Self {
             all: Vec::new(),
-            listed: Recent::new(LISTING_LIFETIME),
+            listed: ExpiringMap::new(LISTING_LIFETIME),
         }
     }
 }

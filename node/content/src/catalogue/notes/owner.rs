@@ -48,7 +48,7 @@ impl Notes {
             .ask_or_recall(
                 &place.endpoint,
                 asking,
-                self.lapse(request, Wait::BRIEF),
+                self.outage_reason(request, Wait::BRIEF),
                 is_down,
                 |_| recall(Reach::Wide),
             )

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_api::stale_if_error::{Answer, Attempt, DescribedBy, Filters, Meaning, StaleIfError};
-use dfnode_http::{Lapse, Wait};
+use dfnode_http::{OutageReason, Wait};
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, HubPath, Question};
@@ -45,8 +45,8 @@ enum UsableNotes {
 
 impl UsableNotes {
     /// A hub that has left a question unanswered is not worth retries.
-    fn after(self, lapse: Option<Lapse>, request: &Fetch) -> Self {
-        if lapse == Some(Lapse::Down) && !request.is_background() {
+    fn after(self, outage_reason: Option<OutageReason>, request: &Fetch) -> Self {
+        if outage_reason == Some(OutageReason::Down) && !request.is_background() {
             Self::All
         } else {
             self
@@ -93,9 +93,9 @@ impl Notes {
         self.node.routes().report_refusals_to(notes);
     }
 
-    pub(super) async fn lapse(&self, request: &Fetch, wait: Wait) -> Lapse {
+    pub(super) async fn outage_reason(&self, request: &Fetch, wait: Wait) -> OutageReason {
         let source = self.node.sources().source();
-        Box::pin(source.lapse(&probe(request), wait)).await
+        Box::pin(source.outage_reason(&probe(request), wait)).await
     }
 
     fn allowed(
@@ -193,16 +193,18 @@ impl Notes {
         let Some(repository) = self.repository(request, place) else {
             return Ok(asking.await.map(|it| it.file));
         };
-        let recall = |allowed: UsableNotes, lapse: Option<Lapse>| {
-            Box::pin(recall_file(&repository, request, allowed, lapse))
+        let recall = |allowed: UsableNotes, outage_reason: Option<OutageReason>| {
+            Box::pin(recall_file(&repository, request, allowed, outage_reason))
         };
         let answer = self
             .ask_or_recall(
                 &place.endpoint,
                 asking,
-                repository.topic.preparing(self.lapse(request, wait)),
+                repository
+                    .topic
+                    .preparing(self.outage_reason(request, wait)),
                 is_down,
-                |lapse| recall(allowed.after(lapse, request), lapse),
+                |outage_reason| recall(allowed.after(outage_reason, request), outage_reason),
             )
             .await?;
         // Clients look for many absent files, so members are not asked about each.
@@ -240,13 +242,13 @@ impl Notes {
         attempt: Attempt<'_>,
     ) -> Result<Page, SourceFailure> {
         let (request, place, read) = (attempt.request, &repository.place, probe(attempt.request));
-        let recall = |allowed: UsableNotes, lapse: Option<Lapse>| {
+        let recall = |allowed: UsableNotes, outage_reason: Option<OutageReason>| {
             let repository = &repository;
             Box::pin(async move {
                 if allowed == UsableNotes::None {
                     return None;
                 }
-                let repository = repository.for_caller(request, lapse).await;
+                let repository = repository.for_caller(request, outage_reason).await;
                 let all = Selection::default();
                 let (commit, tree, _) = repository.recall_tree(WantedFiles::Selected(&all)).await?;
                 if !allowed.takes(repository.is_in_job(&commit).await) {
@@ -261,9 +263,9 @@ impl Notes {
             .ask_or_recall(
                 &place.endpoint,
                 asking,
-                self.lapse(request, HUB_WAIT),
+                self.outage_reason(request, HUB_WAIT),
                 is_down,
-                |lapse| recall(allowed.after(lapse, request), lapse),
+                |outage_reason| recall(allowed.after(outage_reason, request), outage_reason),
             )
             .await
         {
@@ -317,7 +319,7 @@ impl Notes {
         let answered = select! {
             biased;
             answer = &mut asking => Ok(answer),
-            lapse = self.lapse(request, Wait::PATIENT) => Err(lapse),
+            outage_reason = self.outage_reason(request, Wait::PATIENT) => Err(outage_reason),
         };
         let is_lasting = match &answered {
             Ok(Err(SourceFailure::Busy { retry_after_ms, .. }))
@@ -353,12 +355,12 @@ async fn recall_file(
     repository: &Repository,
     request: &Fetch,
     allowed: UsableNotes,
-    lapse: Option<Lapse>,
+    outage_reason: Option<OutageReason>,
 ) -> Option<NotedFile> {
     if allowed == UsableNotes::None {
         return None;
     }
-    let repository = repository.for_caller(request, lapse).await;
+    let repository = repository.for_caller(request, outage_reason).await;
     if allowed != UsableNotes::All {
         let here = repository
             .recall_file(WantedFiles::Unstated, Reach::Here)
@@ -374,9 +376,9 @@ async fn recall_file(
         return Some(recalled);
     };
     // A hub that has yet to answer may still give what the cluster cannot.
-    if let Some(lapse) = lapse {
+    if let Some(outage_reason) = outage_reason {
         let is_there = repository.is_in_cluster(file).await;
-        if !is_there.unwrap_or(recalled.is_held || lapse == Lapse::Down) {
+        if !is_there.unwrap_or(recalled.is_held || outage_reason == OutageReason::Down) {
             return None;
         }
     }

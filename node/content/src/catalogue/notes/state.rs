@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::{Lapse, Wait};
+use dfnode_http::{OutageReason, Wait};
 use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Incident, Incidents};
@@ -24,7 +24,7 @@ use tokio_util::task::TaskTracker;
 use super::refusal_id::RefusalIds;
 use super::topic::{Key, RENEWAL, Topic, key_of};
 use super::tree::{MAX_TREE_BYTES, Tree};
-use crate::upstream::{KeyedLocks, Recent};
+use crate::upstream::{ExpiringMap, KeyedLocks};
 
 /// How long a hub that is alive gets before notes answer a caller who has no timeout.
 pub(super) const LIVE_HUB_TIMEOUT: Duration = Duration::from_mins(1);
@@ -75,22 +75,22 @@ pub(super) struct TokenProgress {
 /// Reads and writes the notes for a daemon's own callers, or for one listener of its proxy.
 pub struct Notes {
     pub(super) node: Handle,
-    pub(super) public: Recent<Key, Publicity>,
+    pub(super) public: ExpiringMap<Key, Publicity>,
     pub(super) turns: KeyedLocks<Key>,
     /// What each note was last written for.
-    pub(super) written: Recent<Key, Key>,
+    pub(super) written: ExpiringMap<Key, Key>,
     /// The last refusal that this host has found for each repository. It has ended the notes that were written before.
-    pub(super) closures: Recent<Key, Key>,
+    pub(super) closures: ExpiringMap<Key, Key>,
     /// The full name that a hub has given to each caller for a name without an owner.
-    pub(super) full_names: Recent<Key, Option<String>>,
+    pub(super) full_names: ExpiringMap<Key, Option<String>>,
     /// The repositories at which a caller has used up its retries.
-    pub(super) down: Recent<Key>,
+    pub(super) down: ExpiringMap<Key>,
     /// The tokens to which a hub has lately not called a repository ungated.
-    pub(super) gated: Recent<Key>,
+    pub(super) gated: ExpiringMap<Key>,
     /// The tokens whose refusal was noted without a search for their acceptance.
-    pub(super) refused: Recent<Key>,
+    pub(super) refused: ExpiringMap<Key>,
     pub(super) refusal_ids: RefusalIds,
-    pub(super) tallies: Mutex<Recent<Key, Arc<Mutex<TokenProgress>>>>,
+    pub(super) tallies: Mutex<ExpiringMap<Key, Arc<Mutex<TokenProgress>>>>,
     /// Limits the questions that renew kept access.
     pub(super) renewals: Arc<Semaphore>,
     /// The keys of the [coalesced](Self::spawn_coalesced) work that has not begun.
@@ -107,16 +107,16 @@ impl Notes {
     pub fn new(node: Handle, tasks: TaskTracker, stop: CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             node,
-            public: Recent::new(LATELY),
+            public: ExpiringMap::new(LATELY),
             turns: KeyedLocks::default(),
-            written: Recent::new(RENEWAL),
-            closures: Recent::new(RENEWAL),
-            full_names: Recent::new(LATELY),
-            down: Recent::new(LATELY),
-            refused: Recent::new(RENEWAL),
+            written: ExpiringMap::new(RENEWAL),
+            closures: ExpiringMap::new(RENEWAL),
+            full_names: ExpiringMap::new(LATELY),
+            down: ExpiringMap::new(LATELY),
+            refused: ExpiringMap::new(RENEWAL),
             refusal_ids: RefusalIds::new(),
-            gated: Recent::new(LATELY),
-            tallies: Mutex::new(Recent::with_limit(TALLY_TIME, MAX_TALLIES)),
+            gated: ExpiringMap::new(LATELY),
+            tallies: Mutex::new(ExpiringMap::with_limit(TALLY_TIME, MAX_TALLIES)),
             renewals: Arc::new(Semaphore::new(PARALLEL_QUESTIONS)),
             queued: Mutex::default(),
             trees: Mutex::default(),
@@ -185,23 +185,26 @@ impl Notes {
         &self,
         server: &str,
         asking: impl Future<Output = T>,
-        lapsing: impl Future<Output = Lapse>,
+        lapsing: impl Future<Output = OutageReason>,
         is_down: impl FnOnce(&T) -> bool,
-        recall: impl FnOnce(Option<Lapse>) -> R,
+        recall: impl FnOnce(Option<OutageReason>) -> R,
     ) -> Result<T, N> {
         let mut asking = pin!(asking);
         let answered = select! {
             biased;
             answer = &mut asking => Ok(answer),
-            lapse = Box::pin(lapsing) => Err(lapse),
+            outage_reason = Box::pin(lapsing) => Err(outage_reason),
         };
-        let lapse = answered.as_ref().err().copied();
+        let outage_reason = answered.as_ref().err().copied();
         if answered.as_ref().ok().is_none_or(is_down) {
-            let noted = recall(lapse).await;
-            if (noted.is_some() || lapse != Some(Lapse::Late))
+            let noted = recall(outage_reason).await;
+            if (noted.is_some() || outage_reason != Some(OutageReason::Late))
                 && let Ok(url) = server.parse()
             {
-                let (server, cause) = (Incidents::server_of(&url), lapse.map_or("", Lapse::cause));
+                let (server, cause) = (
+                    Incidents::server_of(&url),
+                    outage_reason.map_or("", OutageReason::cause),
+                );
                 self.node
                     .hooks()
                     .incidents()

@@ -156,7 +156,7 @@ impl Topic {
         });
         tokio::select! {
             biased;
-            lapse = Box::pin(lapsing) => lapse,
+            outage_reason = Box::pin(lapsing) => outage_reason,
             never = preparing => never,
         }
     }

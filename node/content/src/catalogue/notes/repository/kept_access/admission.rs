@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dfnode_api::access::kept_access::{Token, TokenStatus};
-use dfnode_http::Lapse;
+use dfnode_http::OutageReason;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{HubPath, is_hash};
@@ -17,10 +17,10 @@ use crate::catalogue::notes::repository::refusals::IS_ASKING;
 use crate::catalogue::notes::repository::{Repository, WantedFiles};
 use crate::catalogue::notes::state::Notes;
 
-const fn standing_after(lapse: Lapse) -> TokenStatus {
-    match lapse {
-        Lapse::Down => TokenStatus::Down,
-        Lapse::Late => TokenStatus::Undecided,
+const fn standing_after(outage_reason: OutageReason) -> TokenStatus {
+    match outage_reason {
+        OutageReason::Down => TokenStatus::Down,
+        OutageReason::Late => TokenStatus::Undecided,
     }
 }
 
@@ -49,7 +49,7 @@ impl Repository {
         let standing = select! {
             biased;
             standing = IS_ASKING.scope((), Box::pin(asking)) => standing,
-            lapse = Box::pin(source.lapse(&read, Notes::wait_of_clients())) => standing_after(lapse),
+            outage_reason = Box::pin(source.outage_reason(&read, Notes::wait_of_clients())) => standing_after(outage_reason),
         };
         if standing == TokenStatus::Refused {
             self.write_refusal(token).await;
@@ -133,9 +133,9 @@ impl Repository {
 
     /// The notes that answer this caller: those of the pins that admit it to the place, if any, or else the public ones.
     ///
-    /// Unless the hub has had a `lapse`, the node asks it once more, because a caller can make its own request fail.
+    /// Unless the hub has had a `outage_reason`, the node asks it once more, because a caller can make its own request fail.
     #[dfnode_base::compiled_once]
-    pub async fn for_caller(&self, caller: &Fetch, lapse: Option<Lapse>) -> Self {
+    pub async fn for_caller(&self, caller: &Fetch, outage_reason: Option<OutageReason>) -> Self {
         let Some((token, mut pins)) = self.pins_for(caller).await else {
             return self.clone();
         };
@@ -153,8 +153,8 @@ impl Repository {
         } else {
             pins[0].term.sample_in(&self.place)
         };
-        let standing = match lapse {
-            Some(lapse) => standing_after(lapse),
+        let standing = match outage_reason {
+            Some(outage_reason) => standing_after(outage_reason),
             None => self.ask(caller, &token, &file).await,
         };
         let pins = self.admitting(&token, pins, standing).await;

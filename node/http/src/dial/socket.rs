@@ -41,11 +41,11 @@ pub fn keep_alive(stream: &TcpStream) {
 
 /// Sets the ACK deadline for a [`Socket`]'s next write.
 #[derive(Debug, Clone, Default)]
-pub(super) struct AckDeadline(Arc<AtomicU32>);
+pub(crate) struct AckDeadline(Arc<AtomicU32>);
 
 impl AckDeadline {
     /// Closes the connection if the next write is not acknowledged within `limit`.
-    pub(super) fn expect_within(&self, limit: Duration) {
+    pub(crate) fn expect_within(&self, limit: Duration) {
         let millis = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         self.0.store(millis, Ordering::Relaxed);
     }
@@ -57,7 +57,7 @@ impl AckDeadline {
 
 /// A TCP connection whose requests must be acknowledged.
 #[derive(Debug)]
-pub(super) struct Socket {
+pub(crate) struct Socket {
     stream: TcpStream,
     expected: AckDeadline,
     /// When to clear `TCP_USER_TIMEOUT`. If left set, it would also close connections that are merely waiting.
@@ -65,7 +65,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn new(stream: TcpStream) -> Self {
+    pub(crate) fn new(stream: TcpStream) -> Self {
         Self {
             stream,
             expected: AckDeadline::default(),
@@ -73,11 +73,11 @@ impl Socket {
         }
     }
 
-    pub(super) fn into_tcp(self) -> TcpStream {
+    pub(crate) fn into_tcp(self) -> TcpStream {
         self.stream
     }
 
-    pub(super) fn ack_deadline(&self) -> AckDeadline {
+    pub(crate) fn ack_deadline(&self) -> AckDeadline {
         self.expected.clone()
     }
 

@@ -18,12 +18,12 @@ static STORE: Mutex<Option<(Instant, Arc<SystemStore>)>> = Mutex::new(None);
 
 /// The system's certificates, without those that dfnode made.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct SystemStore {
-    pub(super) certificates: Vec<CertificateDer<'static>>,
+pub(crate) struct SystemStore {
+    pub(crate) certificates: Vec<CertificateDer<'static>>,
 }
 
 /// Returns the cached store, loading it on first use.
-pub(super) fn current() -> Arc<SystemStore> {
+pub(crate) fn current() -> Arc<SystemStore> {
     read_if_older(Duration::MAX)
 }
 
@@ -33,7 +33,7 @@ pub fn system_roots() -> Vec<CertificateDer<'static>> {
 }
 
 /// Reloads the store unless it was just loaded. Returns the same `Arc` if nothing changed.
-pub(super) fn renewed() -> Arc<SystemStore> {
+pub(crate) fn renewed() -> Arc<SystemStore> {
     read_if_older(RELOAD_INTERVAL)
 }
 

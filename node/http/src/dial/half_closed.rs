@@ -11,13 +11,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream that discards writes once the peer has closed, and reports that at the end of the received bytes.
 #[derive(Debug)]
-pub(super) struct ReadsOn<S> {
+pub(crate) struct HalfClosedStream<S> {
     stream: S,
     closed: Option<ErrorKind>,
 }
 
-impl<S: Unpin> ReadsOn<S> {
-    pub(super) const fn new(stream: S) -> Self {
+impl<S: Unpin> HalfClosedStream<S> {
+    pub(crate) const fn new(stream: S) -> Self {
         Self {
             stream,
             closed: None,
@@ -44,7 +44,7 @@ const fn is_closed(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::BrokenPipe | ErrorKind::ConnectionReset)
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for ReadsOn<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for HalfClosedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -58,7 +58,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadsOn<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for ReadsOn<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for HalfClosedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -100,7 +100,7 @@ mod tests {
         let (near, mut far) = duplex(64);
         far.write_all(b"refused").await.unwrap();
         drop(far);
-        let (mut near, mut response) = (ReadsOn::new(near), Vec::new());
+        let (mut near, mut response) = (HalfClosedStream::new(near), Vec::new());
         near.write_all(b"an upload").await.unwrap();
         let end = near.read_to_end(&mut response).await.unwrap_err();
         assert_eq!(response, b"refused");

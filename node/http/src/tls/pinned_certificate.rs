@@ -8,7 +8,7 @@ use rustls::{CertificateError, Error};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// Checks a certificate's names, validity period and extended key usage.
-pub(super) fn verify(
+pub(crate) fn verify(
     certificate: &CertificateDer<'_>,
     name: &ServerName<'_>,
     now: UnixTime,
@@ -33,7 +33,7 @@ pub(super) fn verify(
 }
 
 /// Whether a certificate names itself as its issuer.
-pub(super) fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
+pub(crate) fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
     X509Certificate::from_der(certificate)
         .is_ok_and(|(_, parsed)| parsed.issuer().as_raw() == parsed.subject().as_raw())
 }

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 use x509_parser::oid_registry::OID_NIST_EC_P521;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::client::HttpClient;
-use super::origin::Authority;
-use super::tls::NO_CERTIFICATE;
+use super::NO_CERTIFICATE;
+use crate::client::HttpClient;
+use crate::origin::Authority;
 
 /// Timeout for the whole diagnosis.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -65,7 +65,7 @@ const SIGNATURES: &[u16] = &[
 
 /// The parameters that the server chose.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Offer {
+struct ChosenParameters {
     version: u16,
     suite: u16,
     has_p521_key: bool,
@@ -74,7 +74,7 @@ struct Offer {
 }
 
 /// Probes `host` and explains to the user why its TLS is unsupported. Returns `None` if the probe is inconclusive.
-pub(super) async fn explain(client: &HttpClient, host: &Authority) -> Option<String> {
+pub(crate) async fn explain(client: &HttpClient, host: &Authority) -> Option<String> {
     let answer = timeout(LIMIT, send_hello(client, host)).await.ok()??;
     read_offer(&answer)?.explain()
 }
@@ -103,7 +103,7 @@ async fn send_hello(client: &HttpClient, host: &Authority) -> Option<Vec<u8>> {
     }
 }
 
-impl Offer {
+impl ChosenParameters {
     fn explain(&self) -> Option<String> {
         let version = match self.version {
             0x0303 => "TLS 1.2",
@@ -139,17 +139,17 @@ impl Offer {
 }
 
 /// Parses handshake messages. Returns `None` without a valid `ServerHello`.
-fn read_offer(answer: &[u8]) -> Option<Offer> {
+fn read_offer(answer: &[u8]) -> Option<ChosenParameters> {
     let mut offer = None;
     for (kind, body) in messages(answer) {
         match (kind, &mut offer) {
             (SERVER_HELLO, None) => {
                 // Version, 32 random bytes, the session's id with its length, the suite.
                 let session = usize::from(*body.get(34)?);
-                offer = Some(Offer {
+                offer = Some(ChosenParameters {
                     version: number(body, 0)?,
                     suite: number(body, 35 + session)?,
-                    ..Offer::default()
+                    ..ChosenParameters::default()
                 });
             }
             (CERTIFICATE, Some(offer)) => {

@@ -26,7 +26,7 @@ use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-use super::own_certificate;
+use super::pinned_certificate;
 use super::system_store::{self, SystemStore};
 
 /// The common name prefix of the CAs that dfnode's proxies create.
@@ -58,7 +58,7 @@ pub fn trusting<'a>(pems: impl IntoIterator<Item = &'a [u8]>) -> Result<ClientCo
 }
 
 /// Parses PEM files. Each must have at least one certificate, and all must be usable.
-pub(super) fn read_all<'a>(
+pub(crate) fn read_all<'a>(
     pems: impl IntoIterator<Item = &'a [u8]>,
 ) -> Result<Vec<CertificateDer<'static>>, TrustError> {
     let mut all = Vec::new();
@@ -76,7 +76,7 @@ pub(super) fn read_all<'a>(
 }
 
 /// Like [`trusting`], with parsed certificates.
-pub(super) fn trusting_named(
+pub(crate) fn trusting_named(
     named: Vec<CertificateDer<'static>>,
 ) -> Result<ClientConfig, TrustError> {
     let provider = Arc::new(ring::default_provider());
@@ -91,7 +91,7 @@ pub(super) fn trusting_named(
 }
 
 /// Whether dfnode made this certificate for its proxies.
-pub(super) fn is_own(certificate: &[u8]) -> bool {
+pub(crate) fn is_own(certificate: &[u8]) -> bool {
     certificate
         .windows(OWN_CA_NAME.len())
         .any(|window| window == OWN_CA_NAME.as_bytes())
@@ -168,7 +168,7 @@ impl ServerCertVerifier for Verifier {
         let verify = |snapshot: &TrustSnapshot| {
             let mut known = snapshot.system.certificates.iter().chain(&self.named);
             if known.any(|known| known == certificate) {
-                return own_certificate::verify(certificate, name, now);
+                return pinned_certificate::verify(certificate, name, now);
             }
             let ca_verifier = snapshot.ca_verifier.as_ref();
             let ca_verifier = ca_verifier.ok_or(CertificateError::UnknownIssuer)?;
@@ -176,7 +176,7 @@ impl ServerCertVerifier for Verifier {
                 ca_verifier.verify_server_cert(certificate, intermediates, name, ocsp, now);
             verified.map_err(|error| {
                 // Report an untrusted self-issued certificate as an unknown issuer, whatever else is wrong with it.
-                if is_distrust(&error) && own_certificate::is_self_issued(certificate) {
+                if is_distrust(&error) && pinned_certificate::is_self_issued(certificate) {
                     CertificateError::UnknownIssuer.into()
                 } else {
                     error
@@ -216,7 +216,7 @@ impl ServerCertVerifier for Verifier {
 }
 
 /// Whether an additional trust root could fix this error.
-pub(super) const fn is_distrust(error: &Error) -> bool {
+pub(crate) const fn is_distrust(error: &Error) -> bool {
     matches!(
         error,
         Error::InvalidCertificate(

@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use tracing::debug;
 
-use super::origin::{Authority, Scheme};
+use crate::origin::{Authority, Scheme};
 
 /// Certificate directories of docker, podman and containerd. Subdirectories are named `HOST:PORT`, or `HOST` for the
 /// default port.
@@ -20,7 +20,7 @@ const FOLDERS: &[&str] = &[
 ];
 
 /// The certificates that engines on this host trust for `authority`.
-pub(super) fn trusted_for(authority: &Authority) -> Vec<CertificateDer<'static>> {
+pub(crate) fn trusted_for(authority: &Authority) -> Vec<CertificateDer<'static>> {
     let folders = FOLDERS.iter().map(Path::new);
     folders.flat_map(|folder| read(folder, authority)).collect()
 }

@@ -15,13 +15,13 @@ const MAX_ENTRIES: usize = 4096;
 
 /// What was learned within a fixed time.
 #[derive(Debug)]
-pub struct Recent<K, V = ()> {
+pub struct ExpiringMap<K, V = ()> {
     lifetime: Duration,
     limit: usize,
     entries: Mutex<BTreeMap<K, (Instant, V)>>,
 }
 
-impl<K: Ord + Clone, V: Clone> Recent<K, V> {
+impl<K: Ord + Clone, V: Clone> ExpiringMap<K, V> {
     /// Creates a map whose entries last for `lifetime`.
     pub const fn new(lifetime: Duration) -> Self {
         Self::with_limit(lifetime, MAX_ENTRIES)
@@ -101,7 +101,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn entries_expire_and_the_oldest_makes_room() {
-        let recent = Recent::new(Duration::from_secs(10));
+        let recent = ExpiringMap::new(Duration::from_secs(10));
         recent.insert(MAX_ENTRIES, ());
         tokio::time::advance(Duration::from_secs(1)).await;
         (0..MAX_ENTRIES).for_each(|key| recent.insert(key, ()));

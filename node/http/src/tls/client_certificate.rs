@@ -12,20 +12,20 @@ use rustls::sign::CertifiedKey;
 
 /// Whether the server of one handshake sent a `CertificateRequest`.
 #[derive(Debug, Default)]
-pub(super) struct CertificateRequest(AtomicBool);
+pub(crate) struct CertificateRequest(AtomicBool);
 
 impl CertificateRequest {
     /// Returns a configuration for one handshake that records a certificate request in `self`.
     ///
     /// Sessions are not resumed, because a server asks for a certificate only in a full handshake.
-    pub(super) fn watch(self: &Arc<Self>, config: &ClientConfig) -> Arc<ClientConfig> {
+    pub(crate) fn watch(self: &Arc<Self>, config: &ClientConfig) -> Arc<ClientConfig> {
         let mut config = config.clone();
         config.resumption = Resumption::disabled();
         config.client_auth_cert_resolver = Arc::<Self>::clone(self);
         Arc::new(config)
     }
 
-    pub(super) fn was_sent(&self) -> bool {
+    pub(crate) fn was_sent(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::direct_rule::DirectRule;
-use super::health::{Health, Incidents};
 use super::http_proxy::HttpProxy;
-use super::origin::{Origin, Scheme};
-use super::refusals::RefusalListener;
-use super::via::Via;
+use super::no_proxy::DirectRule;
+use crate::health::{Health, Incidents};
+use crate::origin::{Origin, Scheme};
+use crate::refusals::RefusalListener;
+use crate::via::Via;
 
 /// How long an origin is reached directly after a request for it came back.
 const LOOP_TTL: Duration = Duration::from_mins(10);
@@ -53,7 +53,7 @@ impl Routes {
         &self.via
     }
 
-    pub(super) const fn health(&self) -> &Health {
+    pub(crate) const fn health(&self) -> &Health {
         &self.health
     }
 
@@ -63,7 +63,7 @@ impl Routes {
         let _ = self.refusal_listener.set(listener);
     }
 
-    pub(super) fn refusal_listener(&self) -> Option<Arc<dyn RefusalListener>> {
+    pub(crate) fn refusal_listener(&self) -> Option<Arc<dyn RefusalListener>> {
         self.refusal_listener.get()?.upgrade()
     }
 
@@ -100,7 +100,7 @@ impl Routes {
     }
 
     /// Returns the proxy for `origin`, or `None` for a direct connection.
-    pub(super) fn proxy_for(&self, origin: &Origin) -> Option<&HttpProxy> {
+    pub(crate) fn proxy_for(&self, origin: &Origin) -> Option<&HttpProxy> {
         let proxy = match origin.scheme {
             Scheme::Http => self.http.as_ref(),
             Scheme::Https => self.https.as_ref(),
@@ -111,7 +111,7 @@ impl Routes {
     }
 
     /// Whether a request for `origin` recently came back to this node.
-    pub(super) fn is_looping(&self, origin: &Origin) -> bool {
+    pub(crate) fn is_looping(&self, origin: &Origin) -> bool {
         let since = self.loops.lock().get(origin).copied();
         since.is_some_and(|since| since.elapsed() < LOOP_TTL)
     }

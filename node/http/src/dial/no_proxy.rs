@@ -7,7 +7,7 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::origin::Authority;
+use crate::origin::Authority;
 
 /// Matches hosts that are reached without the upstream proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ enum Hosts {
 pub struct ParseDirectError(String);
 
 impl DirectRule {
-    pub(super) fn matches(&self, authority: &Authority) -> bool {
+    pub(crate) fn matches(&self, authority: &Authority) -> bool {
         let host = authority.host().trim_end_matches('.');
         let is_host = match (&self.hosts, host.parse::<IpAddr>()) {
             (Hosts::All, _) => true,

@@ -21,15 +21,15 @@ enum Layers {
 }
 
 impl Stream {
-    pub(super) fn plain(stream: TcpStream) -> Self {
+    pub(crate) fn plain(stream: TcpStream) -> Self {
         Self(Layers::Plain(Socket::new(stream)))
     }
 
-    pub(super) fn tls(stream: TlsStream<Socket>) -> Self {
+    pub(crate) fn tls(stream: TlsStream<Socket>) -> Self {
         Self(Layers::Tls(Box::new(stream)))
     }
 
-    pub(super) fn ack_deadline(&self) -> AckDeadline {
+    pub(crate) fn ack_deadline(&self) -> AckDeadline {
         match &self.0 {
             Layers::Plain(socket) => socket.ack_deadline(),
             Layers::Tls(stream) => stream.get_ref().0.ack_deadline(),
@@ -37,7 +37,7 @@ impl Stream {
     }
 
     /// Returns the TCP connection, unless the bytes pass through TLS.
-    pub(super) fn into_tcp(self) -> Option<TcpStream> {
+    pub(crate) fn into_tcp(self) -> Option<TcpStream> {
         match self.0 {
             Layers::Plain(socket) => Some(socket.into_tcp()),
             Layers::Tls(_) => None,

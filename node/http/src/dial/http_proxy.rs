@@ -10,9 +10,9 @@ use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use url::Url;
 
-use super::dial::DialError;
-use super::origin::{Authority, Origin, Scheme};
+use super::DialError;
 use super::stream::Stream;
+use crate::origin::{Authority, Origin, Scheme};
 
 /// Maximum size of a proxy's response to CONNECT.
 const MAX_REPLY_BYTES: usize = 16 * 1024;
@@ -33,11 +33,11 @@ pub struct HttpProxy {
     pub skips_host_local: bool,
     /// Whether to connect directly while nothing listens at the proxy's address. Default: no.
     pub is_optional: bool,
-    pub(super) authority: Authority,
+    pub(crate) authority: Authority,
     /// Whether the connection to the proxy itself uses TLS.
-    pub(super) is_tls: bool,
+    pub(crate) is_tls: bool,
     /// The `Proxy-Authorization` value.
-    pub(super) login: Option<HeaderValue>,
+    pub(crate) login: Option<HeaderValue>,
 }
 
 impl HttpProxy {
@@ -64,17 +64,17 @@ impl HttpProxy {
     }
 
     /// Whether the proxy runs on this host.
-    pub(super) fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         is_evidently_local(self.authority.host())
     }
 
     /// Whether requests for `authority` may go to this proxy.
-    pub(super) fn serves(&self, authority: &Authority) -> bool {
+    pub(crate) fn serves(&self, authority: &Authority) -> bool {
         !self.skips_host_local || !is_evidently_local(authority.host()) || self.is_local()
     }
 
     /// Sends CONNECT for `authority` on `stream`, with this `Via` header.
-    pub(super) async fn open_tunnel(
+    pub(crate) async fn open_tunnel(
         &self,
         mut stream: Stream,
         authority: &Authority,

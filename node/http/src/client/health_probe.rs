@@ -10,7 +10,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{HttpClient, HttpError, copy};
 use crate::classify::is_throttled;
 use crate::dial::CONNECT_LIMIT;
-use crate::health::{Health, Incident, Incidents, Lapse, PERIOD, Stage, Wait, Watch, says_down};
+use crate::health::{
+    Health, Incident, Incidents, OutageReason, PERIOD, Stage, Wait, Watch, says_down,
+};
 use crate::origin::Origin;
 
 /// Every request gets this long, so that a near server that has just recovered answers it.
@@ -37,23 +39,23 @@ impl HttpClient {
     /// Returns when something may stand in for the answer to a request for `path`. Run it beside that request.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn lapse(&self, origin: &Origin, path: &str, wait: Wait) -> Lapse {
+    pub async fn outage_reason(&self, origin: &Origin, path: &str, wait: Wait) -> OutageReason {
         let (came, question) = (Instant::now(), question_for(path));
         sleep(FIRST_LOOK).await;
         loop {
-            let lapse = self.health().watch(origin, |watch| {
+            let outage_reason = self.health().watch(origin, |watch| {
                 let now = Instant::now();
                 if watch.begins_question(now, came) {
                     let asking = self.clone().gets_answer(origin.clone(), question);
                     watch.keep_open(spawn(async { _ = asking.await }));
                 }
-                watch.lapse(now, came, wait)
+                watch.outage_reason(now, came, wait)
             });
-            if lapse == Some(Lapse::Down) {
+            if outage_reason == Some(OutageReason::Down) {
                 self.recheck(origin, question);
             }
-            match lapse {
-                Some(lapse) => return lapse,
+            match outage_reason {
+                Some(outage_reason) => return outage_reason,
                 None => sleep(LOOK_INTERVAL).await,
             }
         }
