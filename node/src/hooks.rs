@@ -22,7 +22,7 @@ pub use dfnode_store::holds::{Hold, HoldError, HoldKind, HoldLocation, UNCLAIMED
 use dfnode_store::notes::Note;
 pub use dfnode_store::notes::store::JobNote;
 use dfnode_store::notes::store::NoteStore;
-use dfnode_tracker::{Detour, Digest, TaskId, VersionId};
+use dfnode_tracker::{BackToSource, Digest, TaskId, VersionId};
 use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
 use url::Url;
@@ -71,18 +71,22 @@ impl<'a> Hooks<'a> {
     /// Whether a slow download may read the source, which spends one read of the host's budget. It takes at most a
     /// second. After a refusal, ask again in about a second.
     #[dfnode_base::compiled_once]
-    pub async fn allow_detour(&self, task: Option<TaskId>, detour: Detour) -> bool {
+    pub async fn allow_back_to_source(
+        &self,
+        task: Option<TaskId>,
+        back_to_source: BackToSource,
+    ) -> bool {
         let asking = self
             .0
             .ops
-            .ask_driver(|reply| Command::Detour(task, detour, reply));
+            .ask_driver(|reply| Command::Detour(task, back_to_source, reply));
         let answer = async { asking.await.ok() };
         self.0.ops.news.heartbeat.verdict(answer).await
     }
 
     /// The factor by which waits for peers grow. It is 1 on a calm host.
-    pub fn stretch(self) -> u32 {
-        self.0.ops.news.heartbeat.stretch()
+    pub fn multiplier(self) -> u32 {
+        self.0.ops.news.heartbeat.multiplier()
     }
 
     /// Of the bytes that the node has read from sources, those that a parent cluster has supplied.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_tracker::eviction::{EvictedSpares, Standing, age};
+use dfnode_tracker::eviction::{EvictedSpares, EvictionClass, age};
 use dfnode_tracker::{Rng, TaskId};
 
 const HOSTS: usize = 100;
@@ -15,7 +15,7 @@ const UPLOADERS: usize = 4;
 struct Cached {
     file: u16,
     used_at_ms: u64,
-    standing: Standing,
+    standing: EvictionClass,
 }
 
 #[derive(Default)]
@@ -92,9 +92,9 @@ impl Cluster {
             self.holders.remove(&(gone, host));
         }
         let standing = if is_copy && !self.is_lru {
-            Standing::default().copied(task(file), &mut own.evicted)
+            EvictionClass::default().copied(task(file), &mut own.evicted)
         } else {
-            Standing::REGULAR
+            EvictionClass::REGULAR
         };
         own.cache.push(Cached {
             file,

@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::announced::Announced;
-use crate::detours::{Detour, Detours};
-use crate::holders::Holders;
-use crate::ids::TaskId;
+use crate::announcements::Announcements;
+use crate::back_to_source::budget::{BackToSource, BackToSourceBudget};
+use crate::back_to_source::races::Races;
+use crate::file::digest_ledger::Verify;
+use crate::file::ids::TaskId;
 use crate::inventory::Churn;
-use crate::ledger::Verify;
-use crate::message::Message;
-use crate::outliers::Outliers;
+use crate::load::admission_queue::AdmissionQueue;
+use crate::load::priority::Priorities;
+use crate::load::slots::Slots;
+use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{BlameReason, Output};
-use crate::priority::Priorities;
-use crate::races::Races;
-use crate::responses::{Responses, Standing};
+use crate::peers::failure_detector::{FailureDetector, PeerStatus};
+use crate::peers::holders::Holders;
+use crate::peers::membership::View;
+use crate::peers::outliers::Outliers;
+use crate::protocol::message::Message;
 use crate::rng::Rng;
-use crate::slots::Slots;
 use crate::small_files::SmallFiles;
-use crate::starts::Starts;
-use crate::stretch::Stretch;
-use crate::view::View;
 
 /// The latest activity on an open link. It is tracked per link because the blocks of all tasks share one queue.
 #[derive(Debug, Clone, Copy)]
@@ -64,11 +64,11 @@ pub(crate) struct Context<'a> {
     pub(crate) priorities: &'a mut Priorities,
     pub(crate) small_files: &'a mut SmallFiles,
     pub(crate) races: &'a mut Races,
-    pub(crate) responses: &'a mut Responses,
+    pub(crate) detector: &'a mut FailureDetector,
     pub(crate) outliers: &'a mut Outliers,
-    pub(crate) detours: &'a mut Detours,
-    pub(crate) starts: &'a mut Starts,
-    pub(crate) announced: &'a mut Announced,
+    pub(crate) back_to_source: &'a mut BackToSourceBudget,
+    pub(crate) admission: &'a mut AdmissionQueue,
+    pub(crate) announced: &'a mut Announcements,
     pub(crate) rng: &'a mut Rng,
     pub(crate) out: &'a mut VecDeque<Output>,
     /// Messages from this node to itself, since it may be the coordinator of its own task.
@@ -86,24 +86,24 @@ impl Context<'_> {
         }
     }
 
-    pub(crate) fn stretch(&self) -> Stretch {
-        self.responses.stretch(self.now)
+    pub(crate) fn multiplier(&self) -> TimeoutMultiplier {
+        self.detector.multiplier(self.now)
     }
 
-    pub(crate) fn stretch_for(&self, peer: &PeerId) -> Stretch {
-        self.responses.stretch_for(self.now, peer)
+    pub(crate) fn multiplier_for(&self, peer: &PeerId) -> TimeoutMultiplier {
+        self.detector.multiplier_for(self.now, peer)
     }
 
     /// Why `peer` has not answered the request that was sent at `asked`.
-    pub(crate) fn standing(&mut self, peer: PeerId, asked: Now) -> Standing {
-        self.standing_since(peer, (asked, asked))
+    pub(crate) fn standing(&mut self, peer: PeerId, asked: Now) -> PeerStatus {
+        self.peer_status_since(peer, (asked, asked))
     }
 
-    fn standing_since(&mut self, peer: PeerId, owed: (Now, Now)) -> Standing {
+    fn peer_status_since(&mut self, peer: PeerId, owed: (Now, Now)) -> PeerStatus {
         if peer == self.view.me() {
-            return Standing::CaughtUp;
+            return PeerStatus::CaughtUp;
         }
-        self.responses.standing(self.now, self.rng, peer, owed)
+        self.detector.standing(self.now, self.rng, peer, owed)
     }
 
     /// Decides whether to keep waiting for `peer`, where giving up costs a read of the source. `owed` is since when it
@@ -114,14 +114,15 @@ impl Context<'_> {
         owed: (Now, Now),
         until: Now,
     ) -> Option<Now> {
-        match self.standing_since(peer, owed) {
-            Standing::Behind | Standing::Paused => Some(self.responses.next_look(self.now)),
-            Standing::CaughtUp | Standing::Gone => (self.now < until).then_some(until),
+        match self.peer_status_since(peer, owed) {
+            PeerStatus::Behind | PeerStatus::Paused => Some(self.detector.next_look(self.now)),
+            PeerStatus::CaughtUp | PeerStatus::Gone => (self.now < until).then_some(until),
         }
     }
 
-    pub(crate) fn allow_detour(&mut self, detour: Detour) -> bool {
-        self.detours.allow(self.now, self.stretch(), detour)
+    pub(crate) fn allow_back_to_source(&mut self, back_to_source: BackToSource) -> bool {
+        self.back_to_source
+            .allow(self.now, self.multiplier(), back_to_source)
     }
 
     /// The coordinators of a task, best first, excluding isolated peers. See [`View::coordinators`].
@@ -129,7 +130,7 @@ impl Context<'_> {
         self.view.coordinators(task, |peer| self.is_isolated(peer))
     }
 
-    /// Whether `peer` has a link or is in this host's [circle](crate::circle), so that other tasks share the link's cost.
+    /// Whether `peer` has a link or is in this host's [circle](crate::peers::preferred), so that other tasks share the link's cost.
     pub(crate) fn is_familiar(&self, peer: &PeerId) -> bool {
         self.links.contains_key(peer) || self.view.are_close(&self.view.me(), peer)
     }

@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{BlockIndex, TaskId, TaskPrefix};
-use crate::layout::Layout;
+use crate::file::ids::{BlockIndex, TaskId, TaskPrefix};
+use crate::file::layout::Layout;
 
 /// How much faster a spare copy ages. Without a limit, files that nobody wants any more would stay for ever.
 const SPARE_AGING: u64 = 64;
@@ -31,9 +31,9 @@ const MAX_EVICTED_SPARES: usize = 1 << 16;
 
 /// Whether a cached file is spare, and if so, how often its host has used it. By default, its origin is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing(u8);
+pub struct EvictionClass(u8);
 
-impl Standing {
+impl EvictionClass {
     /// A spare copy in its first use.
     pub const SPARE: Self = Self(1);
     /// A file that does not become spare, even if peers supply some of it.
@@ -98,14 +98,14 @@ pub const fn age(idle_ms: u64, is_spare: bool) -> u64 {
 /// daily uses would stay spare for ever.
 #[derive(Debug, Default)]
 pub struct EvictedSpares {
-    recent: BTreeMap<TaskPrefix, Standing>,
+    recent: BTreeMap<TaskPrefix, EvictionClass>,
     recent_bytes: u64,
-    older: BTreeMap<TaskPrefix, Standing>,
+    older: BTreeMap<TaskPrefix, EvictionClass>,
 }
 
 impl EvictedSpares {
     /// Records that a file of `bytes` leaves a cache that holds `cache_bytes`.
-    pub fn note(&mut self, task: TaskId, standing: Standing, bytes: u64, cache_bytes: u64) {
+    pub fn note(&mut self, task: TaskId, standing: EvictionClass, bytes: u64, cache_bytes: u64) {
         if !standing.is_spare() {
             return;
         }
@@ -117,7 +117,7 @@ impl EvictedSpares {
         self.recent_bytes = self.recent_bytes.saturating_add(bytes);
     }
 
-    fn take(&mut self, task: TaskId) -> Standing {
+    fn take(&mut self, task: TaskId) -> EvictionClass {
         let file = task.prefix();
         let older = self.older.remove(&file);
         self.recent.remove(&file).or(older).unwrap_or_default()

@@ -5,9 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use dfnode_gossip::{EventKind, PeerId, Subject};
 
-use crate::ids::{BlockIndex, TaskId, VersionId};
-use crate::message::{Lease, Message, PeerRef, SignedBatch};
-use crate::meta::{Meta, SourceFailure};
+use crate::file::ids::{BlockIndex, TaskId, VersionId};
+use crate::file::meta::{Meta, SourceFailure};
+use crate::protocol::message::{Lease, Message, PeerRef, SignedBatch};
 
 /// An effect for the driver to perform. Outputs must be performed in order.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 use crate::wire::{decode_body, encode_body};
 
 /// A value with a longer encoding stays open. This is far below the limit of the decoder.

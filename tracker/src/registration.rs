@@ -1,19 +1,19 @@
 //! The client side of coordination: finding a task's coordinator, staying registered, and falling back to acting alone.
 //!
-//! A request is repeated only if the coordinator has [caught up](Standing) without answering it. While that is only behind,
-//! the registrant waits and sends nothing. All periods here are [stretched](Stretch).
+//! A request is repeated only if the coordinator has [caught up](PeerStatus) without answering it. While that is only behind,
+//! the registrant waits and sends nothing. All periods here are [stretched](TimeoutMultiplier).
 
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use crate::back_to_source::budget::BackToSource;
 use crate::context::Context;
-use crate::detours::Detour;
-use crate::ids::TaskId;
-use crate::message::Outcome;
-use crate::responses::Standing;
+use crate::file::ids::TaskId;
+use crate::load::timeout_multiplier::TimeoutMultiplier;
+use crate::peers::failure_detector::PeerStatus;
+use crate::protocol::message::Outcome;
 use crate::small_files::request_id;
-use crate::stretch::Stretch;
 
 /// After this many lost requests, the next rank is tried.
 const MAX_ATTEMPTS: u32 = 3;
@@ -70,7 +70,7 @@ pub(crate) struct Registration {
     sent: Now,
     /// The id of that request, until it is answered or repeated. Only such an answer shows the response time.
     timed: Option<u64>,
-    stretch: Stretch,
+    multiplier: TimeoutMultiplier,
     /// How many requests in a row have only repeated that this node waits.
     polls: u8,
     /// Whether requests offer to [pass a small file on](crate::small_files).
@@ -112,7 +112,7 @@ impl Registration {
             is_put_off: false,
             sent: now,
             timed: None,
-            stretch: Stretch::CALM,
+            multiplier: TimeoutMultiplier::CALM,
             polls: 0,
             offers_relay: false,
             next: now,
@@ -228,9 +228,9 @@ impl Registration {
         if cx.now < self.next {
             return None;
         }
-        self.stretch = self
+        self.multiplier = self
             .coordinator
-            .map_or_else(|| cx.stretch(), |it| cx.stretch_for(&it));
+            .map_or_else(|| cx.multiplier(), |it| cx.multiplier_for(&it));
         if self.asked.is_none()
             && self.request != 0
             && !self.is_put_off
@@ -238,8 +238,8 @@ impl Registration {
             && let Some(gained) = gained
         {
             // While blocks arrive, only the keepalive is needed.
-            let due =
-                (gained + self.stretch.period(STALL_TIMEOUT)).min(self.answered + KEEPALIVE_PERIOD);
+            let due = (gained + self.multiplier.period(STALL_TIMEOUT))
+                .min(self.answered + KEEPALIVE_PERIOD);
             if cx.now < due {
                 self.next = due;
                 self.polls = 0;
@@ -248,13 +248,16 @@ impl Registration {
         }
         if let Some(tries) = self.asked {
             let awaited = self.coordinator.filter(|_| tries != NO_ROOM);
-            match awaited.map_or(Standing::Gone, |it| cx.standing(it, self.sent)) {
-                Standing::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
+            match awaited.map_or(PeerStatus::Gone, |it| cx.standing(it, self.sent)) {
+                PeerStatus::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
                 standing if self.stays(cx, standing) => {
-                    self.next = cx.responses.next_look(cx.now);
+                    self.next = cx.detector.next_look(cx.now);
                     return None;
                 }
-                Standing::CaughtUp | Standing::Behind | Standing::Paused | Standing::Gone => {
+                PeerStatus::CaughtUp
+                | PeerStatus::Behind
+                | PeerStatus::Paused
+                | PeerStatus::Gone => {
                     return self.give_up_rank(cx, gained.is_some(), peers);
                 }
             }
@@ -270,7 +273,7 @@ impl Registration {
         self.sent_wants = gained.is_some();
         self.unanswered_since.get_or_insert(cx.now);
         self.sent = cx.now;
-        self.next = cx.now + cx.responses.answer_time(cx.now, &coordinator);
+        self.next = cx.now + cx.detector.answer_time(cx.now, &coordinator);
         Some(Step::Ask {
             coordinator,
             request: self.request,
@@ -279,9 +282,9 @@ impl Registration {
 
     /// Whether to keep waiting for the coordinator. One that has paused is left for another rank, which waits for it in
     /// turn, but not for the source.
-    fn stays(&self, cx: &mut Context<'_>, standing: Standing) -> bool {
-        if standing != Standing::Paused {
-            return standing == Standing::Behind;
+    fn stays(&self, cx: &mut Context<'_>, standing: PeerStatus) -> bool {
+        if standing != PeerStatus::Paused {
+            return standing == PeerStatus::Behind;
         }
         let mut untried = cx.coordinators(&self.task);
         untried.retain(|it| Some(*it) != self.coordinator && !self.unanswered.contains(it));
@@ -297,15 +300,15 @@ impl Registration {
         let doublings = self.polls.saturating_sub(1).min(3);
         (STALL_TIMEOUT * (1 << doublings))
             .min(MAX_BACKOFF)
-            .max(self.stretch.period(STALL_TIMEOUT))
+            .max(self.multiplier.period(STALL_TIMEOUT))
     }
 
     /// Records the response time, if `request` is the last one.
     pub(crate) fn time_answer(&mut self, cx: &mut Context<'_>, from: PeerId, request: u64) {
         if self.timed.take_if(|it| *it == request).is_some() && from != cx.view.me() {
-            cx.responses.note_answer(cx.now, from, self.sent);
+            cx.detector.note_answer(cx.now, from, self.sent);
         }
-        self.stretch = cx.stretch_for(&from);
+        self.multiplier = cx.multiplier_for(&from);
     }
 
     /// Returns the rank to probe, if this node acts alone and a probe is due. A rank that responds becomes the
@@ -314,7 +317,7 @@ impl Registration {
         if !self.acting || cx.now < self.next_rank_probe {
             return None;
         }
-        self.next_rank_probe = cx.now + cx.stretch().period(RANK_PROBE_PERIOD);
+        self.next_rank_probe = cx.now + cx.multiplier().period(RANK_PROBE_PERIOD);
         let first = cx.coordinators(&self.task).first().copied()?;
         if first == cx.view.me() {
             self.acting = false;
@@ -363,16 +366,16 @@ impl Registration {
             .unanswered_since
             .map_or(Duration::ZERO, |since| cx.now.saturating_since(since));
         if wants && silent_for >= ALONE_AFTER && (exhausted || self.was_redirected) {
-            self.next = cx.now + self.stretch.period(ALONE_PERIOD);
+            self.next = cx.now + self.multiplier.period(ALONE_PERIOD);
             // About three of the nodes without a coordinator act alone in the first second, and the number doubles
             // every second. Their total is unknown, so assume that it is the whole cluster.
             let all = peers.max(cx.view.others()) as u64;
             let doublings = silent_for.as_secs().saturating_sub(1).min(32);
-            let stall = Detour::Stall {
+            let stall = BackToSource::Stall {
                 waited: silent_for,
                 patience: ALONE_AFTER,
             };
-            if cx.rng.below(all + 1) < 3 << doublings && cx.allow_detour(stall) {
+            if cx.rng.below(all + 1) < 3 << doublings && cx.allow_back_to_source(stall) {
                 self.acting = true;
                 // All probes will share one new request id, so that late responses count.
                 self.rank_probe_request = 0;
@@ -408,7 +411,7 @@ impl Registration {
             match outcome {
                 Outcome::Welcome { .. } => {}
                 Outcome::NotYet => {
-                    self.next_rank_probe = now + self.stretch.period(NOT_YET_BACKOFF);
+                    self.next_rank_probe = now + self.multiplier.period(NOT_YET_BACKOFF);
                     return false;
                 }
                 // Keep acting alone unless the rank accepts the registration.
@@ -492,7 +495,7 @@ impl Registration {
         if !self.was_redirected {
             self.unanswered_since = None;
         }
-        self.next = now + self.stretch.period(NOT_YET_BACKOFF);
+        self.next = now + self.multiplier.period(NOT_YET_BACKOFF);
     }
 
     /// Handles `Busy` by skipping the coordinator like an unresponsive one. A node that is not downloading needs no
@@ -500,7 +503,7 @@ impl Registration {
     pub(crate) fn full(&mut self, now: Now, wants: bool) {
         if wants {
             self.asked = Some(NO_ROOM);
-            self.next = now + self.stretch.period(NOT_YET_BACKOFF);
+            self.next = now + self.multiplier.period(NOT_YET_BACKOFF);
         } else {
             self.welcomed(now, false);
         }
@@ -514,7 +517,7 @@ impl Registration {
         if self.redirects > MAX_REDIRECTS {
             self.redirects = 0;
             self.coordinator = None;
-            self.next = now + self.stretch.period(NOT_YET_BACKOFF);
+            self.next = now + self.multiplier.period(NOT_YET_BACKOFF);
         } else {
             self.coordinator = Some(to);
             self.acting = false;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{BlockIndex, TaskId, VersionId};
+use crate::file::ids::{BlockIndex, TaskId, VersionId};
 use crate::output::Output;
 
 /// The block index of a transfer that carries a whole small file: its content, then a `Batches` message.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::meta::SourceFailure;
+use crate::file::meta::SourceFailure;
 
 /// A task fails after this many consecutive failures without any data.
 pub const MAX_FAILURES: u32 = 5;

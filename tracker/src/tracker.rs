@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::ids::{BlockDigest, BlockIndex, PieceIndex, TaskId, VersionId};
+use crate::file::ids::{BlockDigest, BlockIndex, PieceIndex, TaskId, VersionId};
 use crate::output::{BlameReason, Verdict};
 use crate::task::DownloadRequest;
 

@@ -6,18 +6,18 @@
 use dfnode_gossip::PeerId;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::confirmation::Confirmation;
-use crate::holds::Holds;
+use crate::back_to_source::races::RaceMessage;
+use crate::file::meta::Meta;
+use crate::file::wanted_ranges::MAX_PARTS;
 use crate::inventory::MAX_LISTED;
-use crate::message::{
+use crate::load::priority::Priority;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::confirmation::Confirmation;
+use crate::protocol::message::{
     Extent, Lease, LeaseEnd, MAX_BATCH_DIGESTS, MAX_BORDER_PEERS, MAX_PEERS_NAMED, Message,
     Outcome, SignedBatch,
 };
-use crate::meta::Meta;
-use crate::priority::Priority;
-use crate::races::RaceMessage;
-use crate::rate_limit::RateLimit;
-use crate::scope::MAX_PARTS;
+use crate::protocol::rate_limit::RateLimit;
 use crate::small_files::FileMessage;
 
 /// The version of the task protocol that this node speaks.

@@ -17,7 +17,7 @@ const HUNG_AFTER: Duration = Duration::from_secs(6);
 #[derive(Debug, Default)]
 pub(crate) struct LoopHeartbeat {
     micros: AtomicU64,
-    stretch: AtomicU32,
+    multiplier: AtomicU32,
 }
 
 impl LoopHeartbeat {
@@ -26,16 +26,16 @@ impl LoopHeartbeat {
         self.micros.store(now.as_micros(), Relaxed);
     }
 
-    pub(crate) fn set_stretch(&self, stretch: u32) {
-        self.stretch.store(stretch, Relaxed);
+    pub(crate) fn set_multiplier(&self, multiplier: u32) {
+        self.multiplier.store(multiplier, Relaxed);
     }
 
     /// The factor by which waits for peers grow. It is 1 on a calm host.
-    pub(crate) fn stretch(&self) -> u32 {
-        self.stretch.load(Relaxed).max(1)
+    pub(crate) fn multiplier(&self) -> u32 {
+        self.multiplier.load(Relaxed).max(1)
     }
 
-    /// Waits for the loop's `answer`. A loop that has stopped or hangs allows every detour, and one that is behind none.
+    /// Waits for the loop's `answer`. A loop that has stopped or hangs allows every back-to-source read, and one that is behind none.
     pub(crate) async fn verdict(&self, answer: impl Future<Output = Option<bool>>) -> bool {
         if let Ok(answer) = timeout(ANSWER_TIMEOUT, answer).await {
             return answer.unwrap_or(true);

@@ -13,7 +13,7 @@ use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
 use dfnode_store::outside::{HashedFile, OfferError, Refusal};
 use dfnode_store::version_id;
-use dfnode_tracker::{Detour, TaskId, VersionId};
+use dfnode_tracker::{BackToSource, TaskId, VersionId};
 use dfnode_transport::Transport;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     /// Note that the proxy has relayed this version, which the source named at that time.
     Relayed(TaskId, VersionId, Instant),
     /// Say whether a slow download may read the source.
-    Detour(Option<TaskId>, Detour, oneshot::Sender<bool>),
+    Detour(Option<TaskId>, BackToSource, oneshot::Sender<bool>),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
     /// List the node's current problems.
@@ -125,8 +125,12 @@ impl Driver {
             Command::Supply(task, reply) => drop(reply.send(self.supply(now, task))),
             Command::Relayed(task, version, at) => self.callers.note_relayed(task, version, at),
             Command::Detour(.., reply) if reply.is_closed() => {}
-            Command::Detour(task, detour, reply) => {
-                let _ = reply.send(self.machines.tracker.allow_detour(now, task, detour));
+            Command::Detour(task, back_to_source, reply) => {
+                let _ = reply.send(self.machines.tracker.allow_back_to_source(
+                    now,
+                    task,
+                    back_to_source,
+                ));
             }
             Command::Status(reply) => drop(reply.send(views.status(now))),
             Command::Warnings(reply) => {

@@ -325,7 +325,7 @@ impl Driver {
         }
         let heartbeat = &self.context.news.heartbeat;
         heartbeat.beat(now);
-        heartbeat.set_stretch(self.machines.tracker.stretch(now));
+        heartbeat.set_multiplier(self.machines.tracker.multiplier(now));
         let is_busy = self.callers.is_busy() || self.exchange.sends().len() > 0;
         self.context.activity.set(now, is_busy);
     }

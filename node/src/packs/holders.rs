@@ -161,7 +161,7 @@ async fn hints_of(node: &Arc<Operations>, bucket: Url) -> Option<Arc<Hints>> {
         node.packs.hints.insert(name, shared.clone());
         shared
     });
-    let deadline = began + HINT_TIMEOUT * node.news.heartbeat.stretch();
+    let deadline = began + HINT_TIMEOUT * node.news.heartbeat.multiplier();
     timeout_at(deadline, search).await.ok()
 }
 
@@ -205,7 +205,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
         hosts,
         wanted,
     ));
-    let limit = UNPACK_TIMEOUT * node.news.heartbeat.stretch();
+    let limit = UNPACK_TIMEOUT * node.news.heartbeat.multiplier();
     match timeout(limit, asking).await {
         Ok(Ok(Some(()))) => hints.misses.store(0, Ordering::Relaxed),
         Ok(_) => drop(hints.misses.fetch_add(1, Ordering::Relaxed)),

@@ -8,7 +8,7 @@
 use std::{fs, io};
 
 use dfnode_gossip::PeerId;
-use dfnode_tracker::eviction::Standing;
+use dfnode_tracker::eviction::EvictionClass;
 use dfnode_tracker::{SignedBatch, TaskId, VersionId};
 use tracing::warn;
 
@@ -165,7 +165,7 @@ impl Store {
             }
             let used_at_ms = oldest.unwrap_or_else(|| old.used_at_ms());
             catalog.set_used_at_ms(to, used_at_ms.saturating_sub(1));
-            catalog.set_standing(to, Standing::SPARE);
+            catalog.set_standing(to, EvictionClass::SPARE);
             catalog.admit(to, charge);
             new
         };

@@ -28,7 +28,7 @@ pub(crate) async fn open(
     get: impl Into<Fetch>,
     wanted: RequestedRange,
 ) -> Result<Started, OpenError> {
-    let stalls = shared.node.hooks().stretch().min(MAX_HEAD_STALLS);
+    let stalls = shared.node.hooks().multiplier().min(MAX_HEAD_STALLS);
     let delay = shared.timeouts.node * (stalls - 1);
     open_within(shared, get.into(), wanted, Duration::MAX, delay).await
 }

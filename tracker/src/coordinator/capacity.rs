@@ -21,11 +21,11 @@ use std::cmp::Reverse;
 use dfnode_gossip::{Now, PeerId};
 
 use super::Coordinators;
-use super::succession::ASKED_HOLDERS;
+use super::failover::ASKED_HOLDERS;
 use super::table::Table;
-use crate::holds::Holds;
-use crate::ids::TaskId;
-use crate::message::{Outcome, Register};
+use crate::file::ids::TaskId;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Outcome, Register};
 
 /// Maximum number of tasks that one node coordinates.
 const MAX_TABLES: usize = 4096;

@@ -11,12 +11,12 @@ use dfnode_gossip::PeerId;
 use super::leases::SourceLimits;
 use super::registrants::Registrant;
 use super::table::Table;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::message::Outcome;
-use crate::responses::CHECK_TIME;
+use crate::file::blocks::BlockSet;
+use crate::peers::failure_detector::CHECK_TIME;
+use crate::protocol::message::Outcome;
 
-/// How long a registrant has to respond to a liveness check, unless it is only [slow](crate::responses).
+/// How long a registrant has to respond to a liveness check, unless it is only [slow](crate::peers::failure_detector).
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A registrant that reported its blocks within this time is not asked again, unless it has read more.
 pub(super) const RECENT_REPORT: Duration = Duration::from_millis(300);
@@ -26,7 +26,7 @@ const MAX_ASKED: usize = 256;
 impl Table {
     /// Starts a census if the registrant `waiting` may be stalled on blocks that no node holds any more.
     pub(super) fn begin_census(&mut self, cx: &mut Context<'_>, waiting: &PeerId) {
-        let recently = cx.stretch().timeout(RECENT_REPORT);
+        let recently = cx.multiplier().timeout(RECENT_REPORT);
         let recent = self
             .census_ended
             .is_some_and(|at| cx.now.saturating_since(at) < recently);
@@ -43,7 +43,7 @@ impl Table {
         self.census_began = cx.now;
         self.census_until = Some(
             cx.now
-                + cx.stretch()
+                + cx.multiplier()
                     .period(REPORT_TIMEOUT.saturating_sub(CHECK_TIME)),
         );
         self.leases.fresh = BlockSet::new();

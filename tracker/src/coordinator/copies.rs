@@ -5,10 +5,10 @@ use std::ops::Range;
 use dfnode_gossip::{Now, PeerId};
 
 use super::leases::{Leases, MAX_INHERITED, OpenLease};
-use crate::blocks::BlockSet;
-use crate::holds::Holds;
-use crate::message::{Extent, Lease, TableCopy};
-use crate::version_rule::{Knowledge, validated_at};
+use crate::file::blocks::BlockSet;
+use crate::file::version_rule::{Knowledge, validated_at};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Extent, Lease, TableCopy};
 
 impl Leases {
     pub(super) fn copy(&self, now: Now) -> TableCopy {
@@ -146,7 +146,7 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::{Meta, SourceHead};
+    use crate::file::meta::{Meta, SourceHead};
 
     const NOW: Now = Now::from_micros(60_000_000);
 

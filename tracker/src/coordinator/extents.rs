@@ -27,9 +27,9 @@ use super::lease_assignment::{FEW_READERS, PROBE_HEAD_START};
 use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::Table;
-use crate::blocks::BlockSet;
-use crate::ids::{BlockIndex, PieceIndex};
-use crate::meta::Meta;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockIndex, PieceIndex};
+use crate::file::meta::Meta;
 
 /// With several readers, a lease is an equal share of the unread pieces divided by this, so that all readers finish
 /// together.
@@ -253,9 +253,9 @@ impl Leases {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::ids::{Digest, TaskId};
-    use crate::message::{Extent, Lease};
-    use crate::meta::SourceHead;
+    use crate::file::ids::{Digest, TaskId};
+    use crate::file::meta::SourceHead;
+    use crate::protocol::message::{Extent, Lease};
 
     pub(crate) const NOW: Now = Now::from_micros(60_000_000);
     pub(crate) const LIMITS: SourceLimits = SourceLimits { readers: 16 };

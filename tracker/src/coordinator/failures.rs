@@ -29,9 +29,9 @@ use super::failure_streak::FailureStreak;
 use super::leases::{LEASE_TIMEOUT, OpenLease, SPREAD_TIMEOUT, SourceLimits};
 use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
-use crate::message::Outcome;
-use crate::meta::SourceFailure;
-use crate::responses::CHECK_TIME;
+use crate::file::meta::SourceFailure;
+use crate::peers::failure_detector::CHECK_TIME;
+use crate::protocol::message::Outcome;
 use crate::source_retries::{MAX_FAILURES, MAX_RETRY_AFTER, MIN_RETRY_TIME};
 
 /// A table gives up after this many version changes in which the wanted blocks were never all read.
@@ -268,8 +268,8 @@ impl Table {
             if cx.now < out.report_due() {
                 continue;
             }
-            let stretch = cx.stretch_for(&out.holder);
-            let due = out.reported + stretch.timeout(LEASE_TIMEOUT.saturating_sub(CHECK_TIME));
+            let multiplier = cx.multiplier_for(&out.holder);
+            let due = out.reported + multiplier.timeout(LEASE_TIMEOUT.saturating_sub(CHECK_TIME));
             if out.asked.is_none() && cx.now < due {
                 out.waits_until = Some(due.min(cx.now + LEASE_TIMEOUT));
                 continue;
@@ -279,7 +279,7 @@ impl Table {
                 cx.now
             });
             // A reader that has finished and is alive has its blocks, however late it reports.
-            let is_alive = cx.responses.is_heard_since(&out.holder, asked);
+            let is_alive = cx.detector.is_heard_since(&out.holder, asked);
             let ended = out.ended.filter(|_| is_alive);
             let until = ended.map_or(asked + CHECK_TIME, |at| at + SPREAD_TIMEOUT);
             out.waits_until = cx.keep_waiting(out.holder, (out.reported, asked), until);

@@ -19,8 +19,8 @@ use super::leases::SourceLimits;
 use super::registrants::STALL_TTL;
 use super::table::{Role, Table};
 use crate::context::Context;
-use crate::message::Outcome;
-use crate::stretch::Stretch;
+use crate::load::timeout_multiplier::TimeoutMultiplier;
+use crate::protocol::message::Outcome;
 
 /// The number of members, by rank, that each round covers. It bounds the traffic in a cluster of any size.
 const ROUND_SIZES: [usize; 3] = [32, 128, 512];
@@ -69,15 +69,17 @@ impl HolderSearch {
 
     /// Records that a registrant is stalled on blocks that only a listed holder could have. Returns whether such stalls
     /// have lasted for `LISTED_TIMEOUT`.
-    pub(super) fn note_starved(&mut self, now: Now, stretch: Stretch) -> bool {
+    pub(super) fn note_starved(&mut self, now: Now, multiplier: TimeoutMultiplier) -> bool {
         let first = match self.starved {
-            Some((first, latest)) if now.saturating_since(latest) < stretch.timeout(STALL_TTL) => {
+            Some((first, latest))
+                if now.saturating_since(latest) < multiplier.timeout(STALL_TTL) =>
+            {
                 first
             }
             Some(_) | None => now,
         };
         self.starved = Some((first, now));
-        now.saturating_since(first) >= stretch.timeout(LISTED_TIMEOUT)
+        now.saturating_since(first) >= multiplier.timeout(LISTED_TIMEOUT)
     }
 
     pub(super) fn note_answer(&mut self, from: &PeerId) {
@@ -167,7 +169,7 @@ impl Table {
         }
         Some(Round {
             count: last.count + 1,
-            until: cx.now + cx.stretch().period(ROUND_TIMEOUT),
+            until: cx.now + cx.multiplier().period(ROUND_TIMEOUT),
             ..last
         })
     }

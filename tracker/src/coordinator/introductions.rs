@@ -1,12 +1,12 @@
-//! Chooses the peers that a `Welcome` names: the registrant's [circle](crate::circle), and then the closest strangers.
+//! Chooses the peers that a `Welcome` names: the registrant's [circle](crate::peers::preferred), and then the closest strangers.
 
 use dfnode_gossip::PeerId;
 
 use super::registrants::sample_of;
 use super::table::Table;
-use crate::circle::{CIRCLE, LONG_FILE_BYTES, SMALL_CIRCLE, closest, distance};
 use crate::context::Context;
-use crate::message::{MAX_PEERS_NAMED, PeerRef};
+use crate::peers::preferred::{CIRCLE, LONG_FILE_BYTES, SMALL_CIRCLE, closest, distance};
+use crate::protocol::message::{MAX_PEERS_NAMED, PeerRef};
 
 /// The number of registrants that are looked at to build a peer list.
 const PEER_SAMPLE_SIZE: usize = 64;
@@ -67,7 +67,7 @@ impl Table {
         let held = taker.map(|it| it.holds().clone()).unwrap_or_default();
         let asks_again = taker.is_some_and(|it| it.asks_again);
         // A stalled registrant also gets holders in other zones, because no gateway may be fetching its blocks.
-        let waits = taker.is_some_and(|it| it.stalls(cx.now, cx.stretch()));
+        let waits = taker.is_some_and(|it| it.stalls(cx.now, cx.multiplier()));
         let zone = self.zones.around(&to).filter(|_| !waits);
         let all = zone.unwrap_or_else(|| self.registrants.ids());
         let looked_at = if asks_again {

@@ -10,9 +10,9 @@ use super::failure_streak::FailureStreak;
 use super::leases::{OpenLease, SourceLimits, lease_start};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Outcome};
+use crate::file::blocks::BlockSet;
+use crate::protocol::message::{Extent, Lease, LeaseEnd, LeaseReport, Outcome};
 
 /// With fewer readers than this, each gets its next lease shortly before the current one ends, to hide the source's
 /// latency. With more, the other readers keep the source busy.
@@ -371,7 +371,7 @@ impl Table {
         let end = if meta.single || !meta.ranges {
             meta.layout.blocks().unwrap_or(u32::MAX)
         } else {
-            meta.layout.blocks_of(crate::ids::PieceIndex(0)).end
+            meta.layout.blocks_of(crate::file::ids::PieceIndex(0)).end
         };
         out.run = 0..end;
         out.lease.extent = Extent::Blocks {
@@ -448,8 +448,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::TaskId;
-    use crate::message::NEVER_SPREADS;
+    use crate::file::ids::TaskId;
+    use crate::protocol::message::NEVER_SPREADS;
 
     #[test]
     fn weak_hosts_get_no_lease_while_others_progress() {

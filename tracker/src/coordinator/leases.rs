@@ -9,17 +9,17 @@ use dfnode_gossip::{Now, PeerId};
 use super::failure_streak::FailureStreak;
 use super::registrants::Registrant;
 use super::slow_readers::{LatestRate, Rates};
-use crate::blocks::BlockSet;
-use crate::message::{Extent, Lease, ReadDetail};
-use crate::meta::{Meta, SourceFailure};
-use crate::reads::REPORT_PERIOD;
-use crate::responses::CHECK_TIME;
-use crate::stretch::Stretch;
-use crate::version_rule::Knowledge;
+use crate::file::blocks::BlockSet;
+use crate::file::meta::{Meta, SourceFailure};
+use crate::file::version_rule::Knowledge;
+use crate::load::timeout_multiplier::TimeoutMultiplier;
+use crate::peers::failure_detector::CHECK_TIME;
+use crate::protocol::message::{Extent, Lease, ReadDetail};
+use crate::source_read::REPORT_PERIOD;
 
 /// The response times of a distant source. A new connection needs at least two round trips.
 const DISTANT_RESPONSE: Range<Duration> = Duration::from_millis(120)..Duration::from_secs(1);
-/// A lease is revoked after this long without a report, unless its reader is only [slow](crate::responses).
+/// A lease is revoked after this long without a report, unless its reader is only [slow](crate::peers::failure_detector).
 pub(super) const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A reader may have paused if it has not reported for this long.
 const QUIET_AFTER: Duration = REPORT_PERIOD.saturating_mul(2);
@@ -165,7 +165,7 @@ pub(super) struct Leases {
     /// Whether the source seems to be far away, and not merely slow to respond. A busy reader can look the same.
     pub(super) is_distant: bool,
     /// This host's stretch at the last registration or report.
-    pub(super) stretch: Stretch,
+    pub(super) multiplier: TimeoutMultiplier,
 }
 
 impl Leases {
@@ -188,7 +188,7 @@ impl Leases {
             first_piece_time: None,
             response_time: Duration::ZERO,
             is_distant: false,
-            stretch: Stretch::CALM,
+            multiplier: TimeoutMultiplier::CALM,
         }
     }
 
@@ -409,7 +409,7 @@ impl Leases {
             (Some(one), Some(two), None) => one.last_data_at.max(two.last_data_at) + SILENT_FOR_TWO,
             (Some(_), Some(_), Some(_)) => return false,
         };
-        now >= due + self.response_time + self.stretch.slack()
+        now >= due + self.response_time + self.multiplier.slack()
     }
 
     /// Whether any read delivered a block recently.

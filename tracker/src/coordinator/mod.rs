@@ -8,6 +8,7 @@ mod capacity;
 mod census;
 mod copies;
 mod extents;
+mod failover;
 mod failure_streak;
 mod failures;
 mod holder_search;
@@ -15,17 +16,16 @@ mod introductions;
 mod lease_assignment;
 mod leases;
 mod overlaps;
+mod race_history;
 mod races;
 mod rate_limits;
 mod registrants;
 mod relays;
 mod slow_readers;
-mod succession;
 mod supply;
 mod table;
 mod tables;
 mod takeovers;
-mod turns;
 mod validations;
 mod zones;
 
@@ -34,20 +34,20 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 pub(crate) use self::capacity::MAX_TABLE_BYTES;
+use self::failover::is_better;
 pub(crate) use self::leases::SourceLimits;
-use self::succession::is_better;
 use self::table::{Role, Table};
 use self::tables::Tables;
-use crate::confirmation::Confirmation;
+use crate::back_to_source::races::RaceMessage;
 use crate::context::Context;
-use crate::holds::Holds;
-use crate::ids::{TaskId, VersionId};
-use crate::message::{
+use crate::file::ids::{TaskId, VersionId};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::confirmation::Confirmation;
+use crate::protocol::message::{
     CoordinatorProbe, CoordinatorState, LeaseReport, Message, Outcome, ReadDetail, Register,
     Registered,
 };
-use crate::races::RaceMessage;
-use crate::rate_limit::RateLimit;
+use crate::protocol::rate_limit::RateLimit;
 
 /// A table expires after this long without a message. Holders register every five minutes.
 const TABLE_TTL: Duration = Duration::from_mins(15);
@@ -126,7 +126,7 @@ impl Coordinators {
         };
         self.tables
             .change_or_create(cx.now, register.task, |table| {
-                table.leases.stretch = cx.stretch();
+                table.leases.multiplier = cx.multiplier();
                 table.expire_handover(cx);
                 table.search.note_listed(holders);
                 if needs_search && !is_known {
@@ -172,7 +172,7 @@ impl Coordinators {
         }
         let limits = self.limits;
         let known = self.tables.change(&task, |table| {
-            table.leases.stretch = cx.stretch();
+            table.leases.multiplier = cx.multiplier();
             table.expire_handover(cx);
             table.report(cx, limits, from, report);
         });

@@ -10,9 +10,9 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::leases::{Leases, OpenLease};
 use super::table::Table;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::message::Outcome;
+use crate::file::blocks::BlockSet;
+use crate::protocol::message::Outcome;
 
 impl Leases {
     /// Marks `run` as unread, except for blocks that another lease covers.
@@ -102,8 +102,8 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{Extent, Lease};
-    use crate::meta::{Meta, SourceHead};
+    use crate::file::meta::{Meta, SourceHead};
+    use crate::protocol::message::{Extent, Lease};
 
     const NOW: Now = Now::from_micros(60_000_000);
 

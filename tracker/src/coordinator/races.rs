@@ -1,15 +1,15 @@
-//! Lets one registrant at a time begin a [race](crate::races), and bounds what lost races cost the source.
+//! Lets one registrant at a time begin a [race](crate::back_to_source::races), and bounds what lost races cost the source.
 
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
 
 use super::leases::SourceLimits;
+use super::race_history::LostRaces;
 use super::registrants::Registrant;
 use super::table::{Role, Table};
-use super::turns::Losses;
+use crate::back_to_source::races::{RaceMessage, RaceStep, SLOW_RESPONSE};
 use crate::context::Context;
-use crate::races::{RaceMessage, RaceStep, SLOW_RESPONSE};
 
 /// A turn lasts this long after the last request for it. By then a winner's blocks show in the others' rates.
 const TURN_TIME: Duration = Duration::from_secs(4);
@@ -47,7 +47,7 @@ impl Table {
             }
             RaceStep::Lost { rate, bytes } if has_turn => {
                 self.turns.current = None;
-                let losses = self.turns.losses.get_or_insert(Losses {
+                let losses = self.turns.losses.get_or_insert(LostRaces {
                     bytes: 0,
                     lowest_rate: rate,
                     until: now + LOSS_TTL,
@@ -73,7 +73,7 @@ impl Table {
             return false;
         };
         let allowance = meta.layout.length().unwrap_or(0) / WASTE_DIVISOR;
-        let is_settled = |lost: Losses| lost.bytes >= allowance && rate >= lost.lowest_rate / 2;
+        let is_settled = |lost: LostRaces| lost.bytes >= allowance && rate >= lost.lowest_rate / 2;
         // While blocks are unread, leases keep the source as busy as it should be.
         known.can_read
             && (!meta.single || cx.now >= self.turns.next_start_over)

@@ -16,8 +16,8 @@ use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::context::Context;
-use crate::message::Outcome;
-use crate::rate_limit::RateLimit;
+use crate::protocol::message::Outcome;
+use crate::protocol::rate_limit::RateLimit;
 
 /// A host counts as faster if its limit is at least this many times as high. Hosts with similar limits share the reading.
 const TIMES_FASTER: u64 = 2;

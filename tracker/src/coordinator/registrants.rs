@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::blocks::BlockSet;
-use crate::confirmation::Anchor;
-use crate::ids::VersionId;
-use crate::message::NEVER_SPREADS;
-use crate::meta::Meta;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::VersionId;
+use crate::file::meta::Meta;
+use crate::file::version_rule::Need;
+use crate::file::wanted_ranges::Scope;
+use crate::load::timeout_multiplier::TimeoutMultiplier;
+use crate::protocol::confirmation::RegistrationTime;
+use crate::protocol::message::NEVER_SPREADS;
 use crate::rng::Rng;
-use crate::scope::Scope;
-use crate::stretch::Stretch;
-use crate::version_rule::Need;
 
 /// A registrant counts as stalled for this long after it reports a stall.
 pub(super) const STALL_TTL: Duration = Duration::from_secs(2);
@@ -93,7 +93,7 @@ pub(super) struct Registrant {
     /// The need of its callers, unless they know that the version is current.
     pub(super) need: Option<Need>,
     /// The registration that stated the need.
-    pub(super) anchor: Anchor,
+    pub(super) anchor: RegistrationTime,
     /// Whether the last `Welcome` left out the version.
     pub(super) is_withheld: bool,
 }
@@ -126,7 +126,7 @@ impl Registrant {
             asked: None,
             version: None,
             need: None,
-            anchor: Anchor {
+            anchor: RegistrationTime {
                 request: 0,
                 at: now,
             },
@@ -170,9 +170,9 @@ impl Registrant {
     }
 
     /// Whether it recently reported a stall.
-    pub(super) fn stalls(&self, now: Now, stretch: Stretch) -> bool {
+    pub(super) fn stalls(&self, now: Now, multiplier: TimeoutMultiplier) -> bool {
         self.stalled
-            .is_some_and(|(_, last)| now.saturating_since(last) < stretch.timeout(STALL_TTL))
+            .is_some_and(|(_, last)| now.saturating_since(last) < multiplier.timeout(STALL_TTL))
     }
 
     /// The blocks that it does not want of a version.

@@ -2,7 +2,7 @@
 //!
 //! If all asked its reader, that host's link would set the pace for a whole folder. Each registrant therefore gets a
 //! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on. It comes
-//! from the registrant's [circle](crate::circle), unless those are too busy or none has a supplier yet. Only the first
+//! from the registrant's [circle](crate::peers::preferred), unless those are too busy or none has a supplier yet. Only the first
 //! registrant of a zone gets a supplier in another zone.
 
 use dfnode_gossip::PeerId;
@@ -69,7 +69,7 @@ impl Table {
             } else {
                 HOPS_PER_STRANGER + place / 2
             };
-            let slowness = cx.stretch_for(peer).factor() / cx.stretch().factor();
+            let slowness = cx.multiplier_for(peer).factor() / cx.multiplier().factor();
             let cost = u32::from(*takers) * HOPS_PER_UPLOAD + u32::from(*hops) + slowness;
             (cost + strangeness, *takers, cx.rng.draw())
         })?;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::leases::{Leases, OpenLease};
-use crate::blocks::BlockSet;
-use crate::ids::BlockIndex;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
 
 /// A read counts as slow only after this long, and only if it would finish this much later than another host.
 const SLOW_AFTER: Duration = Duration::from_secs(3);
@@ -135,7 +135,7 @@ impl Leases {
         };
         let needs = time_for(rest, out.rated_bytes(), took);
         let exceeds = |others_need: Duration, margin: Duration| {
-            let margin = margin + self.response_time + self.stretch.slack();
+            let margin = margin + self.response_time + self.multiplier.slack();
             needs
                 >= others_need
                     .saturating_mul(TIMES_SLOWER)
@@ -144,7 +144,7 @@ impl Leases {
         let usual = || self.rates.time_of_others(id, rest).unwrap_or(least);
         rest > 0
             && out.bytes > 0
-            && took >= SLOW_AFTER + self.stretch.slack()
+            && took >= SLOW_AFTER + self.multiplier.slack()
             && (exceeds(least, MARGIN_OF_FASTEST) || exceeds(usual(), SLOW_AFTER))
     }
 
@@ -182,7 +182,7 @@ impl Leases {
 mod tests {
     use super::*;
     use crate::coordinator::extents::tests::{NOW, of_layer};
-    use crate::message::{Extent, Lease};
+    use crate::protocol::message::{Extent, Lease};
 
     /// Whether the first of some reads of a piece is slow, after each has brought so many KiB in so many milliseconds.
     fn is_first_slow(reads: &[(u64, u64)]) -> bool {

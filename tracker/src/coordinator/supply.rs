@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use super::Coordinators;
-use crate::blocks::BlockSet;
-use crate::ids::TaskId;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::TaskId;
 
 impl Coordinators {
     /// The ranges of bytes that registrants hold. `None` if one of them is fetching the whole file, or they lack at most

@@ -7,16 +7,16 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::holder_search::HolderSearch;
 use super::leases::{Leases, SourceLimits};
+use super::race_history::RaceHistory;
 use super::registrants::Registrants;
-use super::turns::Turns;
 use super::validations::Validations;
 use super::zones::Zones;
 use crate::context::Context;
-use crate::holds::Holds;
-use crate::ids::TaskId;
-use crate::message::{Extent, Lease, Message, Outcome, PeerRef, Register, Registered};
-use crate::meta::Meta;
-use crate::scope::Scope;
+use crate::file::ids::TaskId;
+use crate::file::meta::Meta;
+use crate::file::wanted_ranges::Scope;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Extent, Lease, Message, Outcome, PeerRef, Register, Registered};
 use crate::small_files::offers_relay;
 
 /// Maximum number of registrants per table. Further ones are served but left out of peer lists.
@@ -68,7 +68,7 @@ pub(super) struct Table {
     pub(super) zones: Zones,
     pub(super) leases: Leases,
     pub(super) validations: Validations,
-    pub(super) turns: Turns,
+    pub(super) turns: RaceHistory,
     pub(super) last_used: Now,
     pub(super) census_began: Now,
     /// The next deadline of the running census, if any.
@@ -95,7 +95,7 @@ impl Table {
             zones: Zones::default(),
             leases: Leases::new(),
             validations: Validations::default(),
-            turns: Turns::default(),
+            turns: RaceHistory::default(),
             last_used: now,
             census_began: now,
             census_until: None,
@@ -120,7 +120,7 @@ impl Table {
 
     pub(super) fn changed(&mut self, now: Now) {
         if self.copy_at.is_none() {
-            self.copy_at = Some(now + self.leases.stretch.period(COPY_DELAY));
+            self.copy_at = Some(now + self.leases.multiplier.period(COPY_DELAY));
         }
     }
 
@@ -199,7 +199,7 @@ impl Table {
             } else if lacks && self.leases.readers() == 0 {
                 // The version may have been dropped for a read that then failed.
                 self.ask_holders(cx, holders);
-                if self.search.note_starved(cx.now, cx.stretch_for(&from)) {
+                if self.search.note_starved(cx.now, cx.multiplier_for(&from)) {
                     self.fail_if_no_reader(cx);
                 }
             }

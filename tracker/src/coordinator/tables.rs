@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dfnode_gossip::Now;
 
 use super::table::Table;
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 use crate::packed::free_unused;
 
 #[derive(Debug)]

@@ -19,8 +19,8 @@ use dfnode_gossip::Now;
 use super::leases::{Leases, OpenLease};
 use super::registrants::Registrant;
 use super::table::Table;
-use crate::ids::BlockIndex;
-use crate::meta::Meta;
+use crate::file::ids::BlockIndex;
+use crate::file::meta::Meta;
 
 /// A host takes an equal share of a lease's rest divided by this, so that it is done before the first reader arrives.
 const SHARE_DIVISOR: u32 = 2;
@@ -161,10 +161,10 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::blocks::BlockSet;
     use crate::coordinator::extents::tests::{LIMITS, NOW, of_layer};
-    use crate::message::{Extent, Lease};
-    use crate::scope::Scope;
+    use crate::file::blocks::BlockSet;
+    use crate::file::wanted_ranges::Scope;
+    use crate::protocol::message::{Extent, Lease};
 
     #[test]
     fn parts_that_have_arrived_are_not_taken_over() {

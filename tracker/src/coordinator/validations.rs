@@ -1,6 +1,6 @@
 //! Has one registrant validate the version for all that wait, and withholds the version from them meanwhile.
 //!
-//! This only saves requests. Each node applies the [rule for versions](crate::version_rule) itself, and asks the source
+//! This only saves requests. Each node applies the [rule for versions](crate::file::version_rule) itself, and asks the source
 //! if it gets the version without sufficient evidence.
 //!
 //! A cluster thus validates once per `max-age`, and after a restart:
@@ -18,7 +18,7 @@
 //!
 //! The source is down for a node only if its own validation fails, or the source stays silent. Before the coordinator
 //! gives out an unconfirmed version, it surveys up to `MAX_SURVEYED` registrants, holders and members for up to 500 ms,
-//! or longer for one that is only [slow](crate::responses), and takes the last confirmed. It asks again if one is
+//! or longer for one that is only [slow](crate::peers::failure_detector), and takes the last confirmed. It asks again if one is
 //! silent or versions differ. It cannot order confirmations that lie closer than a message takes. `validated_ms` in
 //! `Register` carries the age; bit 62 keeps older coordinators from taking it for freshness.
 //!
@@ -35,13 +35,13 @@ use super::census::REPORT_TIMEOUT;
 use super::leases::{Leases, OpenLease, SourceLimits};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
-use crate::confirmation::{Anchor, Confirmation};
 use crate::context::Context;
-use crate::holds::Holds;
-use crate::ids::VersionId;
-use crate::message::{Extent, Outcome, Register};
-use crate::meta::Meta;
-use crate::version_rule::{Evidence, Moment, Need, Reply, Ruling, validated_at};
+use crate::file::ids::VersionId;
+use crate::file::meta::Meta;
+use crate::file::version_rule::{Evidence, Moment, Need, Reply, Ruling, validated_at};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::confirmation::{Confirmation, RegistrationTime};
+use crate::protocol::message::{Extent, Outcome, Register};
 
 /// After this long without a response, another host validates too, in case only the first cannot reach the source.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,16 +78,16 @@ struct Survey {
     /// Whether the survey has started over for a late answer. It does so only once.
     is_restarted: bool,
     /// The version that each node has reported last.
-    answers: BTreeMap<PeerId, Found>,
+    answers: BTreeMap<PeerId, ReportedVersion>,
 }
 
 /// A version that a node has reported.
 #[derive(Debug)]
-struct Found {
+struct ReportedVersion {
     meta: Meta,
     confirmed: Moment,
     /// The registration that gave this time. It was the node's quickest.
-    anchor: Anchor,
+    anchor: RegistrationTime,
     holds: Holds,
 }
 
@@ -126,7 +126,7 @@ impl Table {
         let max_age = max_age_ms.map(|millis| if resumes { 0 } else { millis });
         if let Some(known) = self.registrants.get_mut(from) {
             known.need = max_age.map(|millis| Need::new(now, Duration::from_millis(millis)));
-            known.anchor = Anchor { request, at: now };
+            known.anchor = RegistrationTime { request, at: now };
         }
     }
 
@@ -270,14 +270,14 @@ impl Table {
         let confirmed = validated_at(now, register.validated_ms);
         let earlier = earlier.filter(|earlier| earlier.meta.version == theirs.version);
         let is_late = earlier.is_none() && (survey.is_repeated || now >= survey.due);
-        let anchor = Anchor {
+        let anchor = RegistrationTime {
             request: register.request,
             at: now,
         };
         let (confirmed, anchor) = earlier
             .filter(|earlier| earlier.confirmed < confirmed)
             .map_or((confirmed, anchor), |it| (it.confirmed, it.anchor));
-        let found = Found {
+        let found = ReportedVersion {
             meta: theirs.clone(),
             confirmed,
             anchor,
@@ -448,7 +448,7 @@ impl Leases {
         let granted = self.validations().map(|out| out.granted);
         granted
             .max()
-            .map(|at| at + VALIDATION_TIMEOUT + self.stretch.slack())
+            .map(|at| at + VALIDATION_TIMEOUT + self.multiplier.slack())
     }
 
     /// Records that the probe or validation `id` got the table's version.

@@ -17,7 +17,7 @@ use super::census::{RECENT_REPORT, REPORT_TIMEOUT};
 use super::registrants::{Registrant, STALL_TTL};
 use super::table::{Role, Table};
 use crate::context::Context;
-use crate::message::{Border, Message, Outcome, PeerRef};
+use crate::protocol::message::{Border, Message, Outcome, PeerRef};
 
 /// Maximum number of gateways per zone.
 const GATEWAYS_PER_ZONE: usize = 6;
@@ -433,17 +433,17 @@ impl Table {
             else {
                 continue;
             };
-            let stretch = cx.stretch_for(&gateway);
+            let multiplier = cx.multiplier_for(&gateway);
             match known.asked {
                 Some(at)
                     if known.is_silent()
-                        && cx.now.saturating_since(at) >= stretch.timeout(REPORT_TIMEOUT) =>
+                        && cx.now.saturating_since(at) >= multiplier.timeout(REPORT_TIMEOUT) =>
                 {
                     // It may only have paused, so its leases and blocks have their own timeouts.
                     self.leave_zone(cx, &gateway);
                 }
                 None if cx.now.saturating_since(known.reported_at)
-                    > stretch.timeout(RECENT_REPORT) =>
+                    > multiplier.timeout(RECENT_REPORT) =>
                 {
                     known.asked = Some(cx.now);
                     self.send_outcome(cx, gateway, 0, Outcome::Report);
@@ -466,7 +466,7 @@ impl Table {
         let since = known
             .stalled
             .filter(|(_, last)| {
-                now.saturating_since(*last) < cx.stretch_for(&from).timeout(STALL_TTL)
+                now.saturating_since(*last) < cx.multiplier_for(&from).timeout(STALL_TTL)
             })
             .map_or(now, |(since, _)| since);
         known.stalled = Some((since, now));

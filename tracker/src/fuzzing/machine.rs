@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dfnode_gossip::{Event, EventKind, Labels, Member, Now, PeerId, Subject};
 
 use super::{MAX_LOOKED_AT, layout, metas, sound};
-use crate::slots::OVERCOMMIT;
+use crate::load::slots::OVERCOMMIT;
 use crate::wire::decode;
 use crate::{
     BlockDigest, BlockIndex, BlockSet, Config, DownloadRequest, Extent, Lease, LinkState,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::TOLD_COORDINATORS;
-use crate::ids::TaskId;
-use crate::view::score;
+use crate::file::ids::TaskId;
+use crate::peers::membership::score;
 
 /// Within this time every holder has heard of a change and has listed its files again.
 const SETTLING_TIME: Duration = Duration::from_secs(10);

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::ids::{TaskId, TaskPrefix, prefix_of};
-use crate::message::MAX_PEERS_NAMED;
-use crate::view::{PeerPrefix, View};
+use crate::file::ids::{TaskId, TaskPrefix, prefix_of};
+use crate::peers::membership::{PeerPrefix, View};
+use crate::protocol::message::MAX_PEERS_NAMED;
 
 /// Maximum number of entries per period. Above it, each new entry evicts another.
 const MAX_ENTRIES: usize = 1 << 20;

@@ -18,14 +18,14 @@
 mod churn;
 mod index;
 mod outbox;
+mod rebalance_filter;
 mod rounds;
-mod sieve;
 
 pub(crate) use self::churn::Churn;
 pub(crate) use self::index::Index;
 pub(crate) use self::outbox::{MAX_LISTED, Outbox};
+pub(crate) use self::rebalance_filter::RebalanceFilter;
 pub(crate) use self::rounds::{Round, Rounds, SCAN_BATCH, SCAN_SCORES};
-pub(crate) use self::sieve::Sieve;
 
 /// The number of coordinators to which each file is listed. The second covers a restart of the first.
 pub(crate) const TOLD_COORDINATORS: usize = 2;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 use crate::inventory::SCAN_BATCH;
-use crate::message::Inventory;
+use crate::protocol::message::Inventory;
 use crate::rng::Rng;
 
 /// Maximum number of files per message, chosen to fit in a packet.
@@ -36,12 +36,12 @@ pub(crate) struct Outbox {
 #[derive(Debug, Default)]
 struct Queue {
     files: Vec<TaskId>,
-    sent: Option<Sent>,
+    sent: Option<SentInventory>,
     answers: Answers,
 }
 
 #[derive(Debug)]
-struct Sent {
+struct SentInventory {
     request: u64,
     files: Vec<TaskId>,
     tries: usize,
@@ -171,7 +171,7 @@ impl Outbox {
                 continue;
             };
             let rest = queue.files.len().saturating_sub(MAX_LISTED);
-            let sent = queue.sent.insert(Sent {
+            let sent = queue.sent.insert(SentInventory {
                 request: rng.draw() | 1,
                 files: queue.files.split_off(rest),
                 tries: 0,
@@ -205,7 +205,7 @@ impl Outbox {
     }
 }
 
-impl Sent {
+impl SentInventory {
     fn message(&self) -> Inventory {
         Inventory {
             request: self.request,

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::Sieve;
-use crate::ids::TaskId;
-use crate::view::{View, score};
+use super::RebalanceFilter;
+use crate::file::ids::TaskId;
+use crate::peers::membership::{View, score};
 
 /// How often all files are listed to all their coordinators, so that none forgets them.
 const PERIOD: Duration = Duration::from_mins(5);
@@ -47,7 +47,7 @@ pub(crate) struct Round {
     /// The last file scanned.
     pub(crate) after: Option<TaskId>,
     /// Selects the files of a round that is not for all coordinators.
-    pub(crate) sieve: Option<Sieve>,
+    pub(crate) sieve: Option<RebalanceFilter>,
     /// The members that joined or restarted before this round.
     pub(crate) newcomers: BTreeSet<PeerId>,
     cause: Cause,

@@ -1,9 +1,9 @@
-//! The tracker's interface for [claims](crate::task::Claim), with which a caller's own request becomes the probe.
+//! The tracker's interface for [claims](crate::task::ClaimState), with which a caller's own request becomes the probe.
 
 use dfnode_gossip::Now;
 
 use super::{LocalTracker, context};
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 use crate::tracker::Tracker as _;
 
 impl LocalTracker {

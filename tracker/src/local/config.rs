@@ -2,7 +2,7 @@
 
 use dfnode_gossip::Zone;
 
-use crate::ledger::{Verify, verify_signature};
+use crate::file::digest_ledger::{Verify, verify_signature};
 
 /// The configuration of a [`LocalTracker`](crate::LocalTracker).
 #[derive(Debug, Clone)]

@@ -1,15 +1,15 @@
-//! The tracker's interface to the [rule for versions](crate::version_rule).
+//! The tracker's interface to the [rule for versions](crate::file::version_rule).
 
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::confirmation::Confirmation;
-use crate::ids::{TaskId, VersionId};
-use crate::message::{Message, Outcome, Registered};
-use crate::meta::Freshness;
-use crate::version_rule::{Need, Ruling};
+use crate::file::ids::{TaskId, VersionId};
+use crate::file::meta::Freshness;
+use crate::file::version_rule::{Need, Ruling};
+use crate::protocol::confirmation::Confirmation;
+use crate::protocol::message::{Message, Outcome, Registered};
 
 impl LocalTracker {
     /// Decides whether a caller may get its first byte of the version that this node has, and names that version.

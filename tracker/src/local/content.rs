@@ -3,7 +3,7 @@
 use dfnode_gossip::Now;
 
 use super::LocalTracker;
-use crate::ids::{TaskId, VersionId};
+use crate::file::ids::{TaskId, VersionId};
 
 impl LocalTracker {
     /// Says that a waiting caller may read `version` from its own authority, although a later caller has named another.

@@ -2,10 +2,9 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::context;
-use super::{LocalTracker, Violation};
-use crate::message::{Inventory, Message, Outcome};
-use crate::task::Claim;
+use super::{LocalTracker, Violation, context};
+use crate::protocol::message::{Inventory, Message, Outcome};
+use crate::task::ClaimState;
 
 impl LocalTracker {
     /// Handles a message from a peer.
@@ -48,10 +47,10 @@ impl LocalTracker {
                 }
             } else if let Some((peer, reason)) = self.blamed.pop() {
                 self.isolate(now, peer, reason);
-            } else if let Some((peer, request)) = self.responses.poll_ping(now) {
+            } else if let Some((peer, request)) = self.detector.poll_ping(now) {
                 let files = Vec::new();
                 context!(self, now).send(peer, Message::Inventory(Inventory { request, files }));
-            } else if let Some(id) = self.starts.poll(now, || self.responses.stretch(now)) {
+            } else if let Some(id) = self.admission.poll(now, || self.detector.multiplier(now)) {
                 if let Some(task) = self.tasks.get_mut(&id) {
                     task.start(&mut context!(self, now));
                 }
@@ -70,7 +69,7 @@ impl LocalTracker {
         from: PeerId,
         message: Message,
     ) -> Result<(), Violation> {
-        self.responses.heard(now, &from);
+        self.detector.heard(now, &from);
         match message {
             Message::Register(register) => {
                 self.note_register(now, &from, &register);
@@ -112,7 +111,7 @@ impl LocalTracker {
                     let (id, acted) = (registered.task, task.acts_alone());
                     let claim = task.claim;
                     task.handle_registered(&mut cx, from, registered);
-                    if claim == Some(Claim::Asked) && task.claim != claim {
+                    if claim == Some(ClaimState::Asked) && task.claim != claim {
                         let lease = task.claimed_lease().map(|lease| lease.id);
                         self.answered_claims.push_back((id, lease));
                     }
@@ -133,7 +132,7 @@ impl LocalTracker {
             }
             Message::Inventory(inventory) => self.handle_inventory(now, from, &inventory),
             Message::InventoryNoted(request) => {
-                self.responses.handle_noted(now, &from, request);
+                self.detector.handle_noted(now, &from, request);
                 self.outbox.acknowledged(&from, request);
             }
             Message::Hello(_)

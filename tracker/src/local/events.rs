@@ -3,7 +3,7 @@
 use dfnode_gossip::{Event, EventKind, Now, PeerId, Subject};
 
 use super::{LocalTracker, context};
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 
 /// A recovered file is not announced if this many other members have announced all of it.
 const ENOUGH_HOLDERS: usize = 2;

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::LocalTracker;
-use super::context;
-use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
-use crate::message::SignedBatch;
-use crate::meta::{Freshness, SourceFailure, SourceHead};
+use super::{LocalTracker, context};
+use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
+use crate::file::meta::{Freshness, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, Verdict};
-use crate::reads::Unsigned;
+use crate::protocol::message::SignedBatch;
+use crate::source_read::Unsigned;
 
 impl LocalTracker {
     /// Ends a probe with the block that holds `last_byte`, if other reads can fetch the rest of its piece. Call this
@@ -116,7 +115,7 @@ impl LocalTracker {
 
     /// Records inbound activity on the peer's link, for any task.
     pub(super) fn note_flow(&mut self, now: Now, from: &PeerId) {
-        self.responses.heard(now, from);
+        self.detector.heard(now, from);
         if let Some(link) = self.links.get_mut(from) {
             link.moved = now;
         }

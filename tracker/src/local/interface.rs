@@ -3,7 +3,7 @@
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, MAX_TASKS, context};
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 use crate::output::{BlameReason, Verdict};
 use crate::task::{DownloadRequest, Task};
 use crate::tracker::{PiecePull, PieceReport, Tracker};

@@ -3,10 +3,10 @@
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::holds::Holds;
-use crate::ids::TaskId;
-use crate::inventory::{Round, SCAN_BATCH, SCAN_SCORES, Sieve, TOLD_COORDINATORS};
-use crate::message::{Inventory, Message, Outcome, Register, Registered};
+use crate::file::ids::TaskId;
+use crate::inventory::{RebalanceFilter, Round, SCAN_BATCH, SCAN_SCORES, TOLD_COORDINATORS};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Inventory, Message, Outcome, Register, Registered};
 
 /// How many holders are referred to a new coordinator.
 const REFERRED_HOLDERS: usize = 3;
@@ -46,11 +46,11 @@ impl LocalTracker {
         self.send_inventories(now);
     }
 
-    fn sieve(&self, now: Now, round: &Round) -> Sieve {
+    fn sieve(&self, now: Now, round: &Round) -> RebalanceFilter {
         let changed = round.newcomers.iter().chain(self.churn.left.recent(now));
         let uploaders = self.view.uploaders();
         let eligible = uploaders.filter(|peer| !self.isolated.contains_key(peer));
-        Sieve::new(changed.copied().collect(), eligible)
+        RebalanceFilter::new(changed.copied().collect(), eligible)
     }
 
     /// Queues the next batch of a round's files. Returns whether more may follow.

@@ -5,58 +5,64 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::detours::Detour;
-use crate::ids::TaskId;
-use crate::responses::Host;
+use crate::back_to_source::budget::BackToSource;
+use crate::file::ids::TaskId;
+use crate::peers::failure_detector::Host;
 
 impl LocalTracker {
     /// The next silent peer whose host the driver should check, by opening a TCP connection to its port. Drain this
     /// after [`LocalTracker::poll_output`]. Without checks, a peer that has paused is treated like a dead one.
     pub fn poll_host_check(&mut self) -> Option<PeerId> {
-        self.responses.poll_check()
+        self.detector.poll_check()
     }
 
     /// Reports that the host of a silent peer accepted the connection.
     pub fn handle_host_up(&mut self, peer: &PeerId) {
-        self.responses.note_host(peer, Host::Up);
+        self.detector.note_host(peer, Host::Up);
     }
 
     /// Takes back [`Self::handle_host_up`]. A driver that may be slow calls that when a check begins, and this if it fails.
     #[doc(hidden)]
     pub fn handle_host_down(&mut self, peer: &PeerId) {
-        self.responses.note_host(peer, Host::Silent);
+        self.detector.note_host(peer, Host::Silent);
     }
 
     /// Like [`Self::handle_host_down`], for a host that has refused the connection.
     #[doc(hidden)]
     pub fn handle_host_refusal(&mut self, peer: &PeerId) {
-        self.responses.note_host(peer, Host::Refuses);
+        self.detector.note_host(peer, Host::Refuses);
     }
 
     /// Reports by how much the driver has missed a deadline.
     #[doc(hidden)]
     pub fn note_lateness(&mut self, now: Now, late: Duration) {
-        self.responses.note_lateness(now, late);
+        self.detector.note_lateness(now, late);
     }
 
     /// How long the answers of peers usually wait in queues, here or elsewhere.
     #[doc(hidden)]
     pub fn delay(&self, now: Now) -> Duration {
-        self.responses.delay(now)
+        self.detector.delay(now)
     }
 
     /// The factor by which waits for peers grow while answers are slow. It is 1 on a calm host.
     #[doc(hidden)]
-    pub fn stretch(&self, now: Now) -> u32 {
-        self.responses.stretch(now).factor()
+    pub fn multiplier(&self, now: Now) -> u32 {
+        self.detector.multiplier(now).factor()
     }
 
     /// Whether the source may be read without a lease, in place of the peers of `task` if that is given. If so, that counts
     /// against the host's budget.
     #[doc(hidden)]
-    pub fn allow_detour(&mut self, now: Now, task: Option<TaskId>, detour: Detour) -> bool {
+    pub fn allow_back_to_source(
+        &mut self,
+        now: Now,
+        task: Option<TaskId>,
+        back_to_source: BackToSource,
+    ) -> bool {
         let task = task.and_then(|id| self.tasks.get(&id));
         let mut cx = context!(self, now);
-        !task.is_some_and(|task| task.has_tried_source(&cx, detour)) && cx.allow_detour(detour)
+        !task.is_some_and(|task| task.has_tried_source(&cx, back_to_source))
+            && cx.allow_back_to_source(back_to_source)
     }
 }

@@ -29,29 +29,29 @@ use dfnode_gossip::{Member, Now, PeerId};
 pub use self::config::Config;
 pub use self::footprint::Footprint;
 use self::tasks::Tasks;
-use crate::announced::Announced;
-use crate::blocks::BlockSet;
+use crate::announcements::Announcements;
+use crate::back_to_source::budget::BackToSourceBudget;
+use crate::back_to_source::races::Races;
 use crate::context::{Context, LinkActivity};
 use crate::coordinator::{Coordinators, SourceLimits};
-use crate::detours::Detours;
-use crate::holders::Holders;
-use crate::ids::{BlockDigest, BlockIndex, TaskId};
+use crate::file::blocks::BlockSet;
+use crate::file::digest_ledger::Verify;
+use crate::file::ids::{BlockDigest, BlockIndex, TaskId};
+use crate::file::meta::Meta;
 use crate::inventory::{Churn, Index, Outbox, Rounds};
-use crate::ledger::Verify;
-use crate::message::{Message, SignedBatch};
-use crate::meta::Meta;
-use crate::outliers::Outliers;
+use crate::load::admission_queue::AdmissionQueue;
+use crate::load::priority::Priorities;
+use crate::load::slots::{Direction, Slots};
 use crate::output::{BlameReason, Output};
-use crate::priority::Priorities;
-use crate::races::Races;
-use crate::reads::Unsigned;
-use crate::responses::Responses;
+use crate::peers::failure_detector::FailureDetector;
+use crate::peers::holders::Holders;
+use crate::peers::membership::View;
+use crate::peers::outliers::Outliers;
+use crate::protocol::message::{Message, SignedBatch};
 use crate::rng::Rng;
-use crate::slots::{Direction, Slots};
 use crate::small_files::SmallFiles;
-use crate::starts::Starts;
+use crate::source_read::Unsigned;
 use crate::task::{DownloadRequest, Task};
-use crate::view::View;
 use crate::wait_reason::WaitReason;
 
 /// Above this many tasks, a new task evicts an idle one. The store limits the tasks that hold data.
@@ -134,11 +134,11 @@ pub struct LocalTracker {
     priorities: Priorities,
     small_files: SmallFiles,
     races: Races,
-    responses: Responses,
+    detector: FailureDetector,
     outliers: Outliers,
-    detours: Detours,
-    starts: Starts,
-    announced: Announced,
+    back_to_source: BackToSourceBudget,
+    admission: AdmissionQueue,
+    announced: Announcements,
     rng: Rng,
     outputs: VecDeque<Output>,
     answered_claims: VecDeque<(TaskId, Option<u64>)>,
@@ -165,10 +165,10 @@ macro_rules! context {
             priorities: &mut $self.priorities,
             small_files: &mut $self.small_files,
             races: &mut $self.races,
-            responses: &mut $self.responses,
+            detector: &mut $self.detector,
             outliers: &mut $self.outliers,
-            detours: &mut $self.detours,
-            starts: &mut $self.starts,
+            back_to_source: &mut $self.back_to_source,
+            admission: &mut $self.admission,
             announced: &mut $self.announced,
             rng: &mut $self.rng,
             out: &mut $self.outputs,
@@ -208,11 +208,11 @@ impl LocalTracker {
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),
             races: Races::default(),
-            responses: Responses::default(),
+            detector: FailureDetector::default(),
             outliers: Outliers::default(),
-            detours: Detours::default(),
-            starts: Starts::default(),
-            announced: Announced::default(),
+            back_to_source: BackToSourceBudget::default(),
+            admission: AdmissionQueue::default(),
+            announced: Announcements::default(),
             rng: Rng::new(seed),
             outputs: VecDeque::new(),
             answered_claims: VecDeque::new(),
@@ -249,7 +249,7 @@ impl LocalTracker {
                 let new = !self.view.contains(&member.peer);
                 if self.view.up(member) {
                     self.note_join(now, member.peer);
-                    self.responses.forget(&member.peer);
+                    self.detector.forget(&member.peer);
                 }
                 self.for_active(now, |task, cx| task.session.update_zone(cx, &member.peer));
                 if new {
@@ -260,7 +260,7 @@ impl LocalTracker {
             }
             MemberChange::Down(peer) => {
                 self.view.down(peer);
-                self.responses.forget(peer);
+                self.detector.forget(peer);
                 self.outliers.forget(peer);
                 self.note_departure(now, peer);
                 let mut cx = context!(self, now);
@@ -356,7 +356,7 @@ impl LocalTracker {
             self.coordinators.poll_timeout(),
             self.rounds.poll_timeout().filter(|_| self.tasks.len() > 0),
             self.outbox.poll_timeout(),
-            self.starts.poll_timeout(),
+            self.admission.poll_timeout(),
             self.announced.poll_timeout(),
         ]
         .into_iter()

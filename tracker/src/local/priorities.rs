@@ -1,11 +1,11 @@
-//! The tracker's interface for [priorities](crate::priority). A driver that never calls it has only foreground callers.
+//! The tracker's interface for [priorities](crate::load::priority). A driver that never calls it has only foreground callers.
 
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::TaskId;
-use crate::message::Message;
-use crate::priority::{Class, Priority};
+use crate::file::ids::TaskId;
+use crate::load::priority::{Class, Priority};
+use crate::protocol::message::Message;
 
 /// The least rate of a read that yields, in bytes per second. At this rate neither end takes it for silent.
 const LEAST_READ_RATE: u64 = 16 * 1024;

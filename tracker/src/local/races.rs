@@ -1,10 +1,10 @@
-//! The tracker's interface for [races](crate::races). With a driver that never calls it, no race begins.
+//! The tracker's interface for [races](crate::back_to_source::races). With a driver that never calls it, no race begins.
 
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::{TaskId, prefix_of};
-use crate::races::{RaceMessage, RaceStep};
+use crate::back_to_source::races::{RaceMessage, RaceStep};
+use crate::file::ids::{TaskId, prefix_of};
 
 impl LocalTracker {
     /// The next message about a race. Its receiver may be this node.

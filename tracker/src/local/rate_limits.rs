@@ -5,9 +5,9 @@ use std::num::NonZeroU64;
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::{BlockIndex, TaskId};
-use crate::message::Message;
-use crate::rate_limit::{DiskLimit, RateLimit};
+use crate::file::ids::{BlockIndex, TaskId};
+use crate::protocol::message::Message;
+use crate::protocol::rate_limit::{DiskLimit, RateLimit};
 
 impl LocalTracker {
     /// Sets the bytes per second that this node may receive of a task, and whether that limit is delaying them. Other

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::LocalTracker;
-use crate::ids::{TaskId, VersionId};
+use crate::file::ids::{TaskId, VersionId};
 use crate::task::DownloadRequest;
 
 impl LocalTracker {

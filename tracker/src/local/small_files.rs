@@ -6,9 +6,9 @@ use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::{BlockIndex, TaskId, VersionId};
-use crate::message::{Batches, Message};
+use crate::file::ids::{BlockIndex, TaskId, VersionId};
 use crate::output::Output;
+use crate::protocol::message::{Batches, Message};
 use crate::small_files::{FileMessage, WHOLE_FILE};
 use crate::task::Task;
 use crate::wire;
@@ -19,7 +19,7 @@ impl LocalTracker {
         if self.isolated.contains_key(&from) {
             return;
         }
-        self.responses.heard(now, &from);
+        self.detector.heard(now, &from);
         match message {
             FileMessage::Supported => {
                 self.small_files.is_used = true;

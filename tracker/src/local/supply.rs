@@ -5,7 +5,7 @@ use std::ops::Range;
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 
 /// The limit on the ranges of one answer. Later ones are left out.
 const MAX_RANGES: usize = 1024;

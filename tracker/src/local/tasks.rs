@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dfnode_gossip::Now;
 
 use crate::context::Context;
-use crate::ids::TaskId;
+use crate::file::ids::TaskId;
 use crate::packed::PackedMap;
 use crate::task::Task;
 

@@ -3,9 +3,9 @@
 use dfnode_gossip::Now;
 
 use super::{LocalTracker, context};
-use crate::blocks::BlockSet;
-use crate::ids::{BlockIndex, TaskId};
-use crate::window::Availability;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockIndex, TaskId};
+use crate::file::window::Availability;
 
 impl LocalTracker {
     /// Says that only the `stored` blocks of a task are on disk, and that further ones will be kept in memory for a

@@ -14,10 +14,10 @@ use dfnode_gossip::{Now, PeerId};
 use super::Session;
 use super::counts::RARE;
 use super::neighbour::HandshakeState;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::{BlockIndex, VersionId};
-use crate::message::{Have, Message};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockIndex, VersionId};
+use crate::protocol::message::{Have, Message};
 
 /// A node advertises this many initial blocks without delay.
 const UNBATCHED_BLOCKS: u32 = 16;
@@ -51,7 +51,7 @@ impl Session {
         self.accept_length(cx, have.length);
         let Some(blocks) = BlockSet::from_runs(
             &have.runs,
-            self.blocks().unwrap_or(crate::layout::MAX_BLOCKS),
+            self.blocks().unwrap_or(crate::file::layout::MAX_BLOCKS),
         ) else {
             return have.runs.is_empty();
         };
@@ -132,13 +132,13 @@ impl Session {
     /// Follows the host's stretch and its rate. The rate of a download that has just begun means nothing yet.
     pub(super) fn update_stretch(&mut self, cx: &Context<'_>) {
         let now = cx.now;
-        self.stretch = cx.stretch();
-        (self.block_stretch, self.gathering) = (self.stretch, self.stretch);
+        self.multiplier = cx.multiplier();
+        (self.block_multiplier, self.gathering) = (self.multiplier, self.multiplier);
         if now - self.began >= RATED_AFTER {
             let rate = cx.slots.busiest(now).rate(now).max(cx.races.rate(now));
             let files = 1 + u64::from(cx.slots.busy_besides(now, &self.task));
-            self.block_stretch = self.stretch.at_rate(rate);
-            self.gathering = self.stretch.at_rate(rate / files);
+            self.block_multiplier = self.multiplier.at_rate(rate);
+            self.gathering = self.multiplier.at_rate(rate / files);
         }
     }
 

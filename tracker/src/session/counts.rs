@@ -1,16 +1,16 @@
 //! Counts per block, such as the number of neighbours that hold it.
 
-use crate::blocks::BlockSet;
-use crate::ids::BlockIndex;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
 
 /// A block that at most this many neighbours hold is rare.
 pub(super) const RARE: u16 = 2;
 
 /// A saturating counter for each block.
 #[derive(Debug, Default)]
-pub(super) struct Tally(Vec<u16>);
+pub(super) struct BlockCounters(Vec<u16>);
 
-impl Tally {
+impl BlockCounters {
     pub(super) fn of(&self, block: BlockIndex) -> u16 {
         self.0.get(block.0 as usize).copied().unwrap_or(0)
     }
@@ -34,7 +34,7 @@ impl Tally {
 /// How many neighbours hold each block, and so which blocks are rare.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    holders: Tally,
+    holders: BlockCounters,
     /// Blocks that are not rare.
     common: BlockSet,
 }

@@ -7,7 +7,7 @@
 //! any block. All other nodes wait for the block to arrive in their zone.
 //!
 //! The zone that has read a block sends it to one other zone, also chosen by rendezvous hashing, and that passes it on.
-//! While a host [reads the source for its zone](crate::routes), only a starved node asks other zones.
+//! While a host [reads the source for its zone](crate::back_to_source::zone_routes), only a starved node asks other zones.
 //!
 //! A cluster with one zone uses none of this.
 
@@ -17,11 +17,11 @@ use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::neighbour::{HandshakeState, Neighbour};
 use super::{BACKGROUND_PATIENCE, QUIET, Session};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::BlockIndex;
-use crate::message::{Border, Message, PeerRef};
-use crate::priority::Class;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::load::priority::Class;
+use crate::protocol::message::{Border, Message, PeerRef};
 use crate::rng::Rng;
 
 /// Maximum number of concurrent cross-zone transfers per direction. A gateway's other slots serve its own zone.
@@ -176,7 +176,7 @@ impl Session {
     pub(super) fn held(&self, now: Now, far: bool, starved: bool) -> BlockSet {
         let mut held = BlockSet::new();
         for peer in self.peers.values() {
-            let lives = peer.spoke_within(now, self.stretch.timeout(QUIET));
+            let lives = peer.spoke_within(now, self.multiplier.timeout(QUIET));
             let counts = if peer.wants { lives } else { !starved };
             if peer.far == far && peer.is_partner() && counts {
                 held.unite(&peer.have);
@@ -240,7 +240,8 @@ impl Session {
     /// The zones besides that of `holder` whose gateways are downloading too.
     fn relaying_zones(&self, now: Now, holder: &Neighbour) -> Vec<Zone> {
         let relays = self.peers.values().filter(|peer| {
-            let is_live = peer.is_partner() && peer.spoke_within(now, self.stretch.timeout(QUIET));
+            let is_live =
+                peer.is_partner() && peer.spoke_within(now, self.multiplier.timeout(QUIET));
             peer.far && peer.zone != holder.zone && peer.wants && is_live
         });
         relays.map(|peer| peer.zone).collect()

@@ -7,12 +7,12 @@
 use dfnode_gossip::{Now, PeerId};
 
 use super::{RESPONSE_TIMEOUT, Session};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ledger::{BadBatch, BatchIndex};
-use crate::message::{AskDigests, Batches, DeclineReason, Message, SignedBatch};
-use crate::meta::Meta;
+use crate::file::blocks::BlockSet;
+use crate::file::digest_ledger::{BadBatch, BatchIndex};
+use crate::file::meta::Meta;
 use crate::output::{BlameReason, Output};
+use crate::protocol::message::{AskDigests, Batches, DeclineReason, Message, SignedBatch};
 use crate::wire::{MAX_ASKED_RUNS, MAX_BATCHES};
 
 /// Digests that this node has asked for.
@@ -109,7 +109,7 @@ impl Session {
         }
         self.asked
             .again
-            .get_or_insert_with(|| cx.now + self.stretch.period(RESPONSE_TIMEOUT));
+            .get_or_insert_with(|| cx.now + self.multiplier.period(RESPONSE_TIMEOUT));
         cx.send(
             of,
             Message::AskDigests(AskDigests {
@@ -164,7 +164,7 @@ impl Session {
         if self.meta.as_ref().map(|meta| meta.version) != Some(ask.version) {
             return true;
         }
-        let limit = self.blocks().unwrap_or(crate::layout::MAX_BLOCKS);
+        let limit = self.blocks().unwrap_or(crate::file::layout::MAX_BLOCKS);
         if BlockSet::from_runs(&ask.runs, limit).is_none() {
             return false;
         }

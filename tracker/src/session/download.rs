@@ -6,11 +6,11 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::{IDLE_TIMEOUT, Session, runs};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
-use crate::message::{Cancel, Decline, DeclineReason, Message, UploadOffer, Want};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
 use crate::output::{Output, Verdict};
+use crate::protocol::message::{Cancel, Decline, DeclineReason, Message, UploadOffer, Want};
 
 /// A sender transmits blocks sequentially. While its link is active, a queued block may wait for this multiple of the
 /// idle timeout.
@@ -319,7 +319,8 @@ impl Session {
             };
             let since = request.since.max(link.moved).max(peer.reminded);
             if !request.has_arrived
-                && cx.now.saturating_since(since) >= cx.stretch_for(&from).period(REMINDER_PERIOD)
+                && cx.now.saturating_since(since)
+                    >= cx.multiplier_for(&from).period(REMINDER_PERIOD)
             {
                 peer.reminded = cx.now;
                 cx.send(from, Message::Room(self.task));
@@ -366,7 +367,7 @@ impl Session {
             if known.inbound == 0 {
                 known.patience.note_expiry();
             }
-            if !known.spoke_within(cx.now, self.stretch.timeout(IDLE_TIMEOUT)) {
+            if !known.spoke_within(cx.now, self.multiplier.timeout(IDLE_TIMEOUT)) {
                 known.silent = true;
                 self.lost_neighbours = true;
             }

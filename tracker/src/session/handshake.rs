@@ -6,13 +6,13 @@ use super::concurrency::Baseline;
 use super::neighbour::{HandshakeState, Neighbour};
 use super::upload::abort_uploads;
 use super::{MAX_NEIGHBOURS, Session};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::holds::Holds;
-use crate::ledger::BatchIndex;
-use crate::message::{Hello, Message, PeerRef};
+use crate::file::blocks::BlockSet;
+use crate::file::digest_ledger::BatchIndex;
+use crate::load::priority::Class;
 use crate::output::Output;
-use crate::priority::Class;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Hello, Message, PeerRef};
 
 /// Up to this many batches are pushed with a `Hello`. If there are more, the neighbour requests them.
 const FEW_BATCHES: usize = 2;

@@ -11,7 +11,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::Session;
 use crate::context::Context;
-use crate::ids::BlockIndex;
+use crate::file::ids::BlockIndex;
 
 /// Requests may be ahead of the payments by one second's bytes divided by this, which covers the wait for an offer.
 const LEADS_PER_SEC: u64 = 4;

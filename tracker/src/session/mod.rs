@@ -4,25 +4,25 @@
 //! requests a block, or a [run](runs) of them, or declines. The sender thus chooses the peer and the receiver chooses the
 //! block. Neither takes on more transfers than it can handle, and no block is sent twice.
 
-mod account;
 mod advertise;
+mod availability;
 mod concurrency;
 mod counts;
 mod cross_zone;
 mod digests;
 mod distance;
 mod download;
+mod download_account;
 mod handshake;
 mod limits;
-mod nearby;
 mod neighbour;
+mod neighbour_selection;
 mod offer_requests;
-mod patience;
 mod picking;
 mod priorities;
 mod runs;
 mod seeding;
-mod strangers;
+mod transfer_timeout;
 mod upload;
 mod window;
 mod zone_supply;
@@ -32,26 +32,26 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use self::account::Account;
 use self::concurrency::Concurrency;
-use self::counts::{Counts, Tally};
+use self::counts::{BlockCounters, Counts};
 use self::cross_zone::ZoneGateway;
 use self::distance::Distance;
+use self::download_account::DownloadAccount;
 use self::neighbour::{HandshakeState, Neighbour};
-pub(crate) use self::patience::IDLE_TIMEOUT;
-pub(crate) use self::strangers::FEW_LINKS;
-use crate::blocks::BlockSet;
+pub(crate) use self::neighbour_selection::FEW_LINKS;
+pub(crate) use self::transfer_timeout::IDLE_TIMEOUT;
 use crate::context::Context;
-use crate::ids::{BlockIndex, TaskId};
-use crate::ledger::Ledger;
-use crate::message::SignedBatch;
-use crate::meta::Meta;
+use crate::file::blocks::BlockSet;
+use crate::file::digest_ledger::Ledger;
+use crate::file::ids::{BlockIndex, TaskId};
+use crate::file::meta::Meta;
+use crate::file::wanted_ranges::{Part, Scope};
+use crate::file::window::Window;
+use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{Output, TaskEvent};
 use crate::packed::free_unused;
-use crate::rate_limit::RateLimit;
-use crate::scope::{Part, Scope};
-use crate::stretch::Stretch;
-use crate::window::Window;
+use crate::protocol::message::SignedBatch;
+use crate::protocol::rate_limit::RateLimit;
 
 /// Maximum number of neighbours, inbound and outbound combined.
 pub(crate) const MAX_NEIGHBOURS: usize = 32;
@@ -101,8 +101,8 @@ pub(crate) struct Session {
     pub(crate) readers: u32,
     /// This node's rate limit for the task, if it ever had one.
     pub(crate) limit: Option<RateLimit>,
-    account: Account,
-    /// The [hops](crate::priority) to the nearest caller that waits, as the neighbours were last told.
+    account: DownloadAccount,
+    /// The [hops](crate::load::priority) to the nearest caller that waits, as the neighbours were last told.
     pub(crate) hops: u8,
     /// Whether any neighbour has been background. If not, offers skip the search for one.
     has_met_background: bool,
@@ -131,14 +131,14 @@ pub(crate) struct Session {
     tick_at: Option<Now>,
     next_offer_id: u32,
     /// How often this node sent each block: rare blocks are suggested in turn.
-    sent: Tally,
+    sent: BlockCounters,
     /// The host's stretch at the last tick. It applies to all periods and timeouts of the session.
-    stretch: Stretch,
+    multiplier: TimeoutMultiplier,
     /// The stretch of waits for a block. It also grows if links are slow.
-    block_stretch: Stretch,
+    block_multiplier: TimeoutMultiplier,
     /// How far `Have` messages and offers are gathered: their delays, their fanout, and whether offers go singly. It
     /// follows the host's rate divided by its busy files.
-    gathering: Stretch,
+    gathering: TimeoutMultiplier,
     transfer_time: Duration,
     /// How long the last upload took.
     upload_time: Duration,
@@ -146,7 +146,7 @@ pub(crate) struct Session {
     signs: bool,
     /// Whether neighbours were lost or fell silent since there were last enough of them.
     lost_neighbours: bool,
-    /// Whether the coordinator probably knows [further peers](strangers).
+    /// Whether the coordinator probably knows [further peers](neighbour_selection).
     has_more_peers: bool,
     gateway: ZoneGateway,
 }
@@ -166,7 +166,7 @@ impl Session {
             awaited: BlockSet::new(),
             readers: 0,
             limit: None,
-            account: Account::default(),
+            account: DownloadAccount::default(),
             hops: 0,
             has_met_background: false,
             began: now,
@@ -186,10 +186,10 @@ impl Session {
             flush_at: None,
             tick_at: None,
             next_offer_id: 0,
-            sent: Tally::default(),
-            stretch: Stretch::CALM,
-            block_stretch: Stretch::CALM,
-            gathering: Stretch::CALM,
+            sent: BlockCounters::default(),
+            multiplier: TimeoutMultiplier::CALM,
+            block_multiplier: TimeoutMultiplier::CALM,
+            gathering: TimeoutMultiplier::CALM,
             transfer_time: Duration::from_millis(100),
             upload_time: Duration::ZERO,
             signs: false,
@@ -270,7 +270,7 @@ impl Session {
             self.update_priority(cx);
             cx.slots.downloads.note_active(cx.now, self.class());
         }
-        self.stretch = cx.stretch();
+        self.multiplier = cx.multiplier();
         if !self.wants {
             self.wants = true;
             self.began = cx.now;
@@ -292,7 +292,7 @@ impl Session {
     /// Stops downloading. Held blocks are still served.
     pub(crate) fn unwant(&mut self, cx: &mut Context<'_>) {
         self.wants = false;
-        self.account = Account::default();
+        self.account = DownloadAccount::default();
         self.release_all_wanted(cx);
         self.broadcast_have(cx, None);
     }
@@ -400,7 +400,7 @@ impl Session {
         self.counts = Counts::default();
         self.asked = digests::DigestRequests::default();
         self.have_queue.clear();
-        self.sent = Tally::default();
+        self.sent = BlockCounters::default();
         self.forget_across();
         self.last_gain = cx.now;
         for peer in self.peers.values_mut() {
@@ -452,7 +452,7 @@ impl Session {
 
     fn arm_tick(&mut self, now: Now) {
         if self.tick_at.is_none() {
-            self.tick_at = Some(now + self.stretch.timeout(TICK).min(MAX_TICK));
+            self.tick_at = Some(now + self.multiplier.timeout(TICK).min(MAX_TICK));
         }
     }
 
@@ -498,15 +498,15 @@ impl Session {
 fn front_due(cx: &Context<'_>) -> Now {
     let [low, high, ..] = *cx.view.me().as_bytes();
     let share = (FRONT_TIMEOUT_MS * u64::from(u16::from_le_bytes([low, high]))) >> 16;
-    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share) + cx.stretch().slack()
+    cx.now + Duration::from_millis(FRONT_TIMEOUT_MS + share) + cx.multiplier().slack()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{BlockDigest, VersionId};
-    use crate::layout::Layout;
-    use crate::meta::Validators;
+    use crate::file::ids::{BlockDigest, VersionId};
+    use crate::file::layout::Layout;
+    use crate::file::meta::Validators;
 
     #[test]
     fn a_caught_up_node_waits_for_the_source() {

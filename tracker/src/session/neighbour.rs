@@ -7,13 +7,13 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::concurrency::Baseline;
-use super::patience::Patience;
-use crate::blocks::BlockSet;
+use super::transfer_timeout::TransferTimeout;
 use crate::context::Context;
-use crate::ids::{BlockIndex, VersionId};
-use crate::ledger::BatchIndex;
-use crate::message::DeclineReason;
-use crate::priority::Class;
+use crate::file::blocks::BlockSet;
+use crate::file::digest_ledger::BatchIndex;
+use crate::file::ids::{BlockIndex, VersionId};
+use crate::load::priority::Class;
+use crate::protocol::message::DeclineReason;
 
 /// The progress of the `Hello` exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +74,7 @@ pub(super) struct Neighbour {
     /// Whether its version is ours: only then are blocks exchanged.
     pub(super) same_version: bool,
     pub(super) wants: bool,
-    /// Its [hops](crate::priority) to the nearest caller that waits.
+    /// Its [hops](crate::load::priority) to the nearest caller that waits.
     pub(super) hops: u8,
     /// When its download started, on our clock.
     pub(super) began: Now,
@@ -104,7 +104,7 @@ pub(super) struct Neighbour {
     pub(super) asked: Option<Now>,
     /// Whether it timed out. It is ignored until it sends another message.
     pub(super) silent: bool,
-    pub(super) patience: Patience,
+    pub(super) patience: TransferTimeout,
     /// Whether a request to it has timed out, and it has delivered no block since.
     pub(super) has_stalled: bool,
     /// When it was last told that this node still waits for its blocks.
@@ -138,7 +138,7 @@ impl Neighbour {
             grew: now,
             asked: None,
             silent: false,
-            patience: Patience::new(),
+            patience: TransferTimeout::new(),
             has_stalled: false,
             reminded: now,
         }

@@ -12,7 +12,7 @@ use dfnode_gossip::PeerId;
 use super::neighbour::Neighbour;
 use super::{QUIET, Session, TICK};
 use crate::context::Context;
-use crate::message::Message;
+use crate::protocol::message::Message;
 
 /// A holder is slow if its last block took this long, and over [`SLOW_FACTOR`] times as long as another holder's.
 const SLOW_BLOCK_TIME: Duration = Duration::from_millis(200);
@@ -87,7 +87,7 @@ impl Session {
         // A neighbour that received `Room` offers within the usual response time, unless it has no free slot.
         let (now, timeout) = (
             cx.now,
-            self.concurrency.answer.min(self.stretch.timeout(TICK)),
+            self.concurrency.answer.min(self.multiplier.timeout(TICK)),
         );
         let awaits_offer = |peer: &&Neighbour| {
             let room_sent = peer.room_sent;

@@ -9,10 +9,10 @@ use super::concurrency::MANY_PARTNERS;
 use super::counts::RARE;
 use super::neighbour::Neighbour;
 use super::{Session, front_due};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::BlockIndex;
-use crate::message::DeclineReason;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::protocol::message::DeclineReason;
 use crate::tracker::PiecePull;
 
 /// A block in flight for this multiple of the average transfer time is also requested from a second neighbour.
@@ -83,7 +83,7 @@ impl Session {
             && !self.avoids(cx, holder)
     }
 
-    /// Whether `holder` is an [outlier](crate::outliers), and a neighbour that is no farther away has wanted blocks too.
+    /// Whether `holder` is an [outlier](crate::peers::outliers), and a neighbour that is no farther away has wanted blocks too.
     fn avoids(&self, cx: &Context<'_>, holder: &PeerId) -> bool {
         cx.outliers.contains(cx.now, holder)
             && self.peers.iter().any(|(id, other)| {
@@ -232,9 +232,9 @@ impl Session {
     fn is_overdue(&self, now: Now, block: BlockIndex, from: &PeerId) -> bool {
         // On a slow link, the first blocks are late before any transfer has shown how long they take.
         let least = self
-            .stretch
+            .multiplier
             .timeout(MIN_HEDGE)
-            .max(self.block_stretch.period(MIN_HEDGE));
+            .max(self.block_multiplier.period(MIN_HEDGE));
         let hedge = (self.transfer_time * HEDGE_FACTOR).max(least);
         match self.wanted.get(&block).map(Vec::as_slice) {
             Some([one]) => {

@@ -1,11 +1,11 @@
-//! The [priority](crate::priority) of a session's download, and of its neighbours'.
+//! The [priority](crate::load::priority) of a session's download, and of its neighbours'.
 
 use dfnode_gossip::Now;
 
 use super::concurrency::Baseline;
 use super::{BACKGROUND_PATIENCE, Session};
 use crate::context::Context;
-use crate::priority::{Class, NOBODY_WAITS};
+use crate::load::priority::{Class, NOBODY_WAITS};
 
 impl Session {
     pub(crate) const fn class(&self) -> Class {

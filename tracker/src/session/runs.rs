@@ -14,9 +14,9 @@ use dfnode_gossip::PeerId;
 use super::Session;
 use super::concurrency::MANY_PARTNERS;
 use crate::context::Context;
-use crate::ids::BlockIndex;
-use crate::reads::Signing;
-use crate::slots::SlotPool;
+use crate::file::ids::BlockIndex;
+use crate::load::slots::SlotPool;
+use crate::source_read::Signing;
 
 /// The bits of an offer's id that number the offers. The others hold the length of the run, less one.
 const SERIAL_BITS: u32 = 27;

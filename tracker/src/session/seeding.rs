@@ -9,8 +9,8 @@ use std::time::Duration;
 use super::Session;
 use super::concurrency::MANY_PARTNERS;
 use crate::context::Context;
-use crate::ids::BlockIndex;
-use crate::priority::Class;
+use crate::file::ids::BlockIndex;
+use crate::load::priority::Class;
 
 /// After an offer of a block that no neighbour has, further ones are expected for this long.
 const SEEDING_TIME: Duration = Duration::from_millis(100);

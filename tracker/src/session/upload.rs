@@ -9,10 +9,10 @@ use super::concurrency::FEW_TRANSFERS;
 use super::neighbour::{Neighbour, Upload};
 use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, Session, runs};
 use crate::context::Context;
-use crate::ids::{BlockIndex, TaskId};
-use crate::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
+use crate::file::ids::{BlockIndex, TaskId};
+use crate::load::priority::Class;
 use crate::output::Output;
-use crate::priority::Class;
+use crate::protocol::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
 
 /// Neighbours that have been silent for this long get offers last. Otherwise dead peers, which are always furthest
 /// behind, would hold every slot.
@@ -135,7 +135,7 @@ impl Session {
         let mut best: Option<(usize, f64, u64, PeerId)> = None;
         for (id, peer) in willing {
             let is_suspect =
-                cx.now.saturating_since(peer.last_heard) >= self.stretch.timeout(SUSPECT_AFTER);
+                cx.now.saturating_since(peer.last_heard) >= self.multiplier.timeout(SUSPECT_AFTER);
             if is_suspect && !peer.uploads.is_empty() {
                 continue;
             }
@@ -278,7 +278,7 @@ impl Session {
             Upload::Offered { suggested, since } => {
                 let suggested = suggested.clone();
                 let took = cx.now.saturating_since(*since);
-                cx.responses.note_answer(cx.now, from, *since);
+                cx.detector.note_answer(cx.now, from, *since);
                 self.concurrency.note_answer(took);
                 self.distance.note_answer(took);
                 *upload = Upload::Sending {
@@ -318,7 +318,7 @@ impl Session {
         let Some(Upload::Offered { suggested, since }) = known.uploads.get(&grant) else {
             return;
         };
-        cx.responses.note_answer(cx.now, from, *since);
+        cx.detector.note_answer(cx.now, from, *since);
         let suggested = suggested.clone();
         known.uploads.remove(&grant);
         cx.slots.uploads.release(&self.task, known.class(), 1);

@@ -10,12 +10,12 @@ use dfnode_gossip::{Now, PeerId};
 use super::cross_zone::gateway_score;
 use super::neighbour::{HandshakeState, Neighbour};
 use super::{Session, front_due};
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::BlockIndex;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::file::wanted_ranges::{MAX_PARTS, Part};
+use crate::file::window::{Availability, Window};
 use crate::output::Output;
-use crate::scope::{MAX_PARTS, Part};
-use crate::window::{Availability, Window};
 
 /// How often the neighbours are told which blocks have left the window.
 const HELLO_PERIOD: Duration = Duration::from_millis(250);

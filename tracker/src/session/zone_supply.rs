@@ -1,4 +1,4 @@
-//! What a gateway knows of its zone's supply, for the [choice](crate::routes) between other zones and the source.
+//! What a gateway knows of its zone's supply, for the [choice](crate::back_to_source::zone_routes) between other zones and the source.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::Session;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::layout::Layout;
+use crate::file::blocks::BlockSet;
+use crate::file::layout::Layout;
 
 impl Session {
     /// Whether this node is the first of its zone's gateways that downloads, and passes blocks on.

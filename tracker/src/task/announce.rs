@@ -1,12 +1,12 @@
 //! Tells the cluster by gossip of a download's start, length and quarters. `announced/` decides what is worth it.
 
 use super::Task;
-use super::state::Announcing;
-use crate::announced::{MIN_ANNOUNCED_BYTES, News};
+use super::state::AnnouncementState;
+use crate::announcements::{Announcement, MIN_ANNOUNCED_BYTES};
 use crate::context::Context;
-use crate::events::{Length, Progress};
+use crate::protocol::event_bodies::{Length, Progress};
 
-impl Announcing {
+impl AnnouncementState {
     pub(super) const fn appoint_if(&mut self, is_chosen: bool) {
         if is_chosen && !self.is_announcer {
             (self.is_announcer, self.quarters) = (true, None);
@@ -20,7 +20,7 @@ impl Announcing {
 
 impl Task {
     /// What there is to tell, if the file is large and this node gives it to others.
-    fn news(&self, cx: &Context<'_>) -> Option<News> {
+    fn news(&self, cx: &Context<'_>) -> Option<Announcement> {
         let session = &self.session;
         let gives = !cx.view.leech() && session.window.is_none();
         let meta = session.meta.as_ref().filter(|_| gives)?;
@@ -29,7 +29,7 @@ impl Task {
             .length()
             .filter(|it| *it >= MIN_ANNOUNCED_BYTES)?;
         let quarters = session.have.len() * u32::from(Progress::COMPLETE) / session.blocks()?;
-        Some(News {
+        Some(Announcement {
             length: Length {
                 version: meta.version,
                 bytes,
@@ -46,7 +46,7 @@ impl Task {
     /// Schedules the events that are due to a new version, part or quarter. It is cheap enough for every block.
     pub(super) fn announce(&mut self, cx: &mut Context<'_>) {
         if (self.announcing.is_announcer || self.announcing.is_first_reader)
-            && let Some(News { quarters, .. }) = self.news(cx)
+            && let Some(Announcement { quarters, .. }) = self.news(cx)
             && self.announcing.quarters.replace(quarters) != Some(quarters)
         {
             cx.announced
@@ -57,7 +57,7 @@ impl Task {
     /// Publishes the scheduled events, or that the file has outlasted a restart.
     pub(crate) fn tell_cluster(&self, cx: &mut Context<'_>, is_recovered: bool) {
         if let Some(news) = self.news(cx).filter(|_| !self.is_idle()) {
-            let news = News {
+            let news = Announcement {
                 is_recovered,
                 ..news
             };

@@ -12,13 +12,13 @@ use std::ops::Range;
 use dfnode_gossip::PeerId;
 
 use super::Task;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::{BlockDigest, BlockIndex, VersionId};
-use crate::message::{Extent, Lease};
-use crate::meta::{Meta, SourceFailure};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockDigest, BlockIndex, VersionId};
+use crate::file::meta::{Meta, SourceFailure};
 use crate::output::{TaskFailure, Verdict};
-use crate::reads::{Purpose, Unsigned};
+use crate::protocol::message::{Extent, Lease};
+use crate::source_read::{Purpose, Unsigned};
 
 /// Maximum number of signers sampled.
 const MAX_SAMPLES: usize = 8;

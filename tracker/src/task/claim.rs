@@ -11,17 +11,17 @@
 
 use std::time::Duration;
 
-use super::state::Claim;
+use super::state::ClaimState;
 use super::{DownloadRequest, Task};
 use crate::context::Context;
-use crate::message::{Extent, Lease};
 use crate::output::Output;
-use crate::reads::{Purpose, Read};
+use crate::protocol::message::{Extent, Lease};
+use crate::source_read::{Purpose, Read};
 
 impl Task {
     /// Registers a new task on behalf of a caller that is yet to come.
     pub(crate) fn begin_claim(&mut self, cx: &mut Context<'_>) {
-        self.claim = Some(Claim::Asked);
+        self.claim = Some(ClaimState::Asked);
         self.wish = Some(DownloadRequest {
             can_read: true,
             credentialed: false,
@@ -41,18 +41,18 @@ impl Task {
 
     /// Answers an open claim. Returns `lease` unless the claim keeps it.
     pub(super) fn answer_claim(&mut self, cx: &Context<'_>, lease: Option<Lease>) -> Option<Lease> {
-        if self.claim != Some(Claim::Asked) {
+        if self.claim != Some(ClaimState::Asked) {
             return lease;
         }
         match lease {
             Some(lease) if lease.extent == Extent::Probe && self.is_only_claimed() => {
-                self.claim = Some(Claim::Granted(lease.id));
-                let read = Read::new(lease, Purpose::Leased, cx.now, cx.stretch());
+                self.claim = Some(ClaimState::Granted(lease.id));
+                let read = Read::new(lease, Purpose::Leased, cx.now, cx.multiplier());
                 self.reads.insert(read.lease.id, read);
                 None
             }
             other => {
-                self.claim = Some(Claim::Refused);
+                self.claim = Some(ClaimState::Refused);
                 other
             }
         }
@@ -60,7 +60,7 @@ impl Task {
 
     /// The probe that waits for the end of the claim, unless the coordinator has revoked it.
     pub(crate) fn claimed_lease(&self) -> Option<&Lease> {
-        let Some(Claim::Granted(id)) = self.claim else {
+        let Some(ClaimState::Granted(id)) = self.claim else {
             return None;
         };
         self.reads.get(&id).map(|read| &read.lease)

@@ -1,4 +1,4 @@
-//! Gets the [rule for versions](crate::version_rule) the evidence that local callers need: from the coordinator if it
+//! Gets the [rule for versions](crate::file::version_rule) the evidence that local callers need: from the coordinator if it
 //! has any, and otherwise from the source.
 //!
 //! A single response, without a strong validator or a length, cannot be validated and is read again when too old. While
@@ -15,16 +15,16 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::Task;
-use crate::confirmation::{Anchor, Confirmation};
 use crate::context::Context;
-use crate::ids::VersionId;
-use crate::message::{Extent, Lease, millis};
-use crate::meta::{Freshness, Meta, SourceFailure};
+use crate::file::ids::VersionId;
+use crate::file::meta::{Freshness, Meta, SourceFailure};
+use crate::file::version_rule::{Evidence, Moment, Need, Reply, Ruling};
 use crate::output::{TaskEvent, TaskFailure};
-use crate::reads::{Purpose, Read};
+use crate::protocol::confirmation::{Confirmation, RegistrationTime};
+use crate::protocol::message::{Extent, Lease, millis};
+use crate::source_read::{Purpose, Read};
 use crate::source_retries::NO_BYTE_TIMEOUT;
 use crate::task::DownloadRequest;
-use crate::version_rule::{Evidence, Moment, Need, Reply, Ruling};
 
 /// A validation that fails counts for the callers that came before it began, or at least this long before it failed.
 const OUTAGE_WAIT: Duration = Duration::from_secs(2);
@@ -36,10 +36,10 @@ const MAX_ANCHORS: usize = 1024;
 
 /// The state of the search for evidence. It exists while the task has callers.
 #[derive(Debug)]
-pub(super) struct Inquiry {
+pub(super) struct EvidenceSearch {
     /// The strictest need of all callers.
     need: Need,
-    anchors: VecDeque<Anchor>,
+    anchors: VecDeque<RegistrationTime>,
     /// The evidence for the `Welcome` that follows.
     offered: Option<Evidence>,
     /// Whether the coordinator's version may be outdated. Registrations then demand a validation.
@@ -59,7 +59,7 @@ impl Task {
     pub(super) fn add_need(&mut self, now: Now, came: Now, wish: &DownloadRequest) {
         let need = Need::new(came, wish.max_age);
         let inquiry = self.inquiry.get_or_insert_with(|| {
-            Box::new(Inquiry {
+            Box::new(EvidenceSearch {
                 need,
                 anchors: VecDeque::new(),
                 offered: None,
@@ -153,14 +153,14 @@ impl Task {
 
     /// Remembers when a registration was first sent.
     pub(super) fn note_registration(&mut self, now: Now, request: u64) {
-        let Some(Inquiry { anchors, .. }) = self.inquiry.as_deref_mut() else {
+        let Some(EvidenceSearch { anchors, .. }) = self.inquiry.as_deref_mut() else {
             return;
         };
         if anchors.iter().all(|anchor| anchor.request != request) {
             if anchors.len() >= MAX_ANCHORS {
                 anchors.pop_front();
             }
-            anchors.push_back(Anchor { request, at: now });
+            anchors.push_back(RegistrationTime { request, at: now });
         }
     }
 
@@ -305,7 +305,7 @@ impl Task {
     /// Whether the callers have got a block so recently that they wait for the network to come back.
     pub(super) fn outlasts_gap(&self, now: Now) -> bool {
         let gained = self.session.last_gain;
-        let has_begun = |inquiry: &Inquiry| inquiry.began < gained;
+        let has_begun = |inquiry: &EvidenceSearch| inquiry.began < gained;
         self.current
             && !self.session.have.is_empty()
             && self.inquiry.as_deref().is_some_and(has_begun)

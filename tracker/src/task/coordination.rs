@@ -5,14 +5,14 @@ use dfnode_gossip::{Now, PeerId};
 use super::Task;
 use super::confirmations::is_outage;
 use crate::context::Context;
-use crate::holds::Holds;
-use crate::message::{
+use crate::file::meta::{Meta, SourceFailure};
+use crate::output::Output;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{
     Border, Extent, Lease, LeaseEnd, LeaseReport, Message, Outcome, Register, Registered,
 };
-use crate::meta::{Meta, SourceFailure};
-use crate::output::Output;
-use crate::reads::Purpose;
 use crate::registration::{STALL_TIMEOUT, Step};
+use crate::source_read::Purpose;
 
 /// Maximum number of concurrent local reads per task.
 const MAX_READS: usize = 8;
@@ -50,7 +50,7 @@ impl Task {
         }
     }
 
-    /// Registers for a new caller. A new file may have had to [wait](crate::starts) for that.
+    /// Registers for a new caller. A new file may have had to [wait](crate::load::admission_queue) for that.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
         if std::mem::take(&mut self.is_in_line) {
             self.session.last_gain = cx.now;
@@ -83,7 +83,7 @@ impl Task {
             stalled: wants
                 && (self.losses.should_report
                     || cx.now.saturating_since(self.last_progress(cx))
-                        >= cx.stretch().period(STALL_TIMEOUT)),
+                        >= cx.multiplier().period(STALL_TIMEOUT)),
             addr: None,
             parts: self.session.registered_parts(),
         }
@@ -229,7 +229,7 @@ impl Task {
         from: PeerId,
         meta: Option<Meta>,
         lease: Option<Lease>,
-        peers: &[crate::message::PeerRef],
+        peers: &[crate::protocol::message::PeerRef],
     ) {
         let (idle, is_known) = (lease.is_none(), meta.is_some());
         // A leased validation starts first, so that this node needs none of its own.

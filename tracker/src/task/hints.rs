@@ -12,11 +12,11 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::Task;
-use super::state::Unwelcomed;
+use super::state::UnregisteredDownload;
 use crate::context::Context;
-use crate::ids::VersionId;
-use crate::meta::Meta;
-use crate::responses::ANSWER_TIME;
+use crate::file::ids::VersionId;
+use crate::file::meta::Meta;
+use crate::peers::failure_detector::ANSWER_TIME;
 
 /// Maximum number of peers that one download greets because of events.
 const MAX_HINTED: usize = 8;
@@ -33,7 +33,7 @@ impl Task {
 
     /// Starts to follow events, until a coordinator welcomes this node.
     pub(super) fn await_welcome(&mut self, cx: &mut Context<'_>) {
-        self.unwelcomed.get_or_insert_with(|| Unwelcomed {
+        self.unwelcomed.get_or_insert_with(|| UnregisteredDownload {
             since: cx.now,
             greeted: Vec::new(),
         });
@@ -57,7 +57,7 @@ impl Task {
         else {
             return;
         };
-        let is_overdue = cx.now >= state.since + cx.stretch().timeout(ANSWER_TIME);
+        let is_overdue = cx.now >= state.since + cx.multiplier().timeout(ANSWER_TIME);
         let lacking = MAX_STRANGERS.saturating_sub(self.session.neighbour_count());
         let mut strangers = if is_overdue { lacking } else { 0 };
         for peer in cx.holders.sources(&self.id, version, cx.view) {
@@ -77,7 +77,7 @@ impl Task {
 
     /// Takes the metadata in the `Hello` of a peer that an event has named, if it is of the expected version.
     pub(crate) fn consider_hello(&mut self, cx: &mut Context<'_>, from: &PeerId, meta: &Meta) {
-        let is_hinted = |state: &Unwelcomed| state.greeted.contains(from);
+        let is_hinted = |state: &UnregisteredDownload| state.greeted.contains(from);
         if self.version().is_none()
             && self.unwelcomed.as_ref().is_some_and(is_hinted)
             && self.expected_version() == Some(meta.version)

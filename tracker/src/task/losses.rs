@@ -6,7 +6,7 @@
 //! peer is unreachable, isolated or useless, a node reads by itself: after 5 to 8 s, 15 to 18 s across zones, or
 //! `ALL_ISOLATED_AFTER` if it has isolated them all. If all are reachable but none has a missing block, it starts after
 //! 20 to 40 s, because the first 0.1.0 can report a block that it never signed. Under overload, the judge of
-//! [detours](crate::detours) makes it wait longer.
+//! [back-to-source reads](crate::back_to_source::budget) makes it wait longer.
 //!
 //! It reads one piece, then doubles up to `MAX_UNLEASED_PIECES`, until a peer helps. It obeys the source's pauses, up
 //! to `MAX_BACKOFF`. For a single response it keeps waiting instead.
@@ -19,14 +19,14 @@ use std::time::Duration;
 
 use super::Task;
 use super::versions::MAX_RESTARTS;
-use crate::blocks::BlockSet;
+use crate::back_to_source::budget::BackToSource;
 use crate::context::Context;
-use crate::detours::Detour;
-use crate::ids::{BlockIndex, PieceIndex};
-use crate::message::{Extent, Lease, PeerRef};
-use crate::meta::SourceFailure;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockIndex, PieceIndex};
+use crate::file::meta::SourceFailure;
 use crate::output::TaskFailure;
-use crate::reads::Purpose;
+use crate::protocol::message::{Extent, Lease, PeerRef};
+use crate::source_read::Purpose;
 
 /// How often a node checks for lost neighbours and blocks.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl Task {
         let recent = self
             .losses
             .looked
-            .is_some_and(|at| cx.now.saturating_since(at) < cx.stretch().timeout(CHECK_PERIOD));
+            .is_some_and(|at| cx.now.saturating_since(at) < cx.multiplier().timeout(CHECK_PERIOD));
         if recent || !self.session.wants {
             return;
         }
@@ -160,12 +160,12 @@ impl Task {
         if !all_isolated && timers.into_iter().flatten().all(|until| cx.now < until) {
             return;
         }
-        let stall = Detour::Stall {
+        let stall = BackToSource::Stall {
             waited: cx.now.saturating_since(self.session.last_gain),
             patience: ALL_ISOLATED_AFTER,
         };
-        // No wait brings blocks from isolated peers, and further reads belong to the first one's detour.
-        if !all_isolated && self.losses.alone == 0 && !cx.allow_detour(stall) {
+        // No wait brings blocks from isolated peers, and further reads belong to the first one's back-to-source read.
+        if !all_isolated && self.losses.alone == 0 && !cx.allow_back_to_source(stall) {
             return;
         }
         self.losses.alone = (self.losses.alone * 2).clamp(1, MAX_UNLEASED_PIECES);

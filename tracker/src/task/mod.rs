@@ -27,22 +27,24 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use self::arbitration::Dispute;
-use self::confirmations::Inquiry;
-use self::spreading::Spreading;
-pub(crate) use self::state::Claim;
-use self::state::{Announcing, FileRequest, Losses, Pace, Unwelcomed};
+use self::confirmations::EvidenceSearch;
+use self::spreading::UnspreadBlocks;
+pub(crate) use self::state::ClaimState;
+use self::state::{
+    AnnouncementState, DownloadPace, FileRequest, LossDetection, UnregisteredDownload,
+};
 use crate::context::Context;
-use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
+use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
+use crate::file::version_rule::Knowledge;
+use crate::file::wanted_ranges::Part;
 use crate::inventory::TOLD_COORDINATORS;
-use crate::message::{LeaseEnd, Message};
 use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
 use crate::packed::free_unused;
-use crate::rate_limit::DiskLimit;
-use crate::reads::{Purpose, Read, Unsigned};
+use crate::protocol::message::{LeaseEnd, Message};
+use crate::protocol::rate_limit::DiskLimit;
 use crate::registration::{Registration, Step};
-use crate::scope::Part;
 use crate::session::Session;
-use crate::version_rule::Knowledge;
+use crate::source_read::{Purpose, Read, Unsigned};
 use crate::wait_reason::WaitReason;
 
 /// The combined requirements of a task's local callers.
@@ -79,10 +81,10 @@ pub(crate) struct Task {
     wish: Option<DownloadRequest>,
     /// Whether the node takes blocks whether or not the source authorizes its callers.
     pub(crate) is_replica: bool,
-    pub(crate) claim: Option<Claim>,
+    pub(crate) claim: Option<ClaimState>,
     reads: BTreeMap<u64, Read>,
     /// Finished reads whose blocks have not spread yet, by lease id.
-    spreading: BTreeMap<u64, Spreading>,
+    spreading: BTreeMap<u64, UnspreadBlocks>,
     /// Unsigned digests of finished reads.
     to_sign: Vec<Unsigned>,
     /// The version that the source itself gave to this node's callers.
@@ -90,7 +92,7 @@ pub(crate) struct Task {
     /// The version that is public, whatever peers say of it.
     public_version: Option<VersionId>,
     knowledge: Knowledge,
-    inquiry: Option<Box<Inquiry>>,
+    inquiry: Option<Box<EvidenceSearch>>,
     /// The status with which the source now refuses callers that it authorized for this version earlier.
     refusal: Option<u16>,
     /// Whether the rule for versions lets every caller go on.
@@ -98,22 +100,22 @@ pub(crate) struct Task {
     /// The version that the source is known not to have any more.
     outdated: Option<VersionId>,
     restarts: u32,
-    announcing: Announcing,
-    unwelcomed: Option<Unwelcomed>,
+    announcing: AnnouncementState,
+    unwelcomed: Option<UnregisteredDownload>,
     pub(crate) complete_emitted: bool,
     alone_emitted: bool,
     dispute: Dispute,
-    losses: Losses,
-    /// Stands for the server that its callers name. Tasks with one source share their [route](crate::routes).
+    losses: LossDetection,
+    /// Stands for the server that its callers name. Tasks with one source share their [route](crate::back_to_source::zone_routes).
     pub(crate) source: u64,
-    pace: Option<Box<Pace>>,
+    pace: Option<Box<DownloadPace>>,
     /// What the coordinator is told of the disk, once that has been behind.
     disk_limit: Option<DiskLimit>,
     file_request: Option<Box<FileRequest>>,
     has_asked_for_file: bool,
     /// Whether peers may wait here for a small file that has yet to come. The first `Welcome` with the version decides.
     is_relay: Option<bool>,
-    /// Whether the file waits for its [start](crate::starts).
+    /// Whether the file waits for its [start](crate::load::admission_queue).
     is_in_line: bool,
 }
 
@@ -137,12 +139,12 @@ impl Task {
             current: false,
             outdated: None,
             restarts: 0,
-            announcing: Announcing::default(),
+            announcing: AnnouncementState::default(),
             unwelcomed: None,
             complete_emitted: false,
             alone_emitted: false,
             dispute: Dispute::default(),
-            losses: Losses::default(),
+            losses: LossDetection::default(),
             source: 0,
             pace: None,
             disk_limit: None,
@@ -284,9 +286,9 @@ impl Task {
         }
         self.session.want(cx);
         if !waited && self.claim.is_none() && self.version().is_none() {
-            self.is_in_line = !cx
-                .starts
-                .enter(cx.now, cx.stretch(), self.session.class(), self.id);
+            self.is_in_line =
+                !cx.admission
+                    .enter(cx.now, cx.multiplier(), self.session.class(), self.id);
         }
         if self.claimed_lease().is_none() && !self.is_in_line {
             self.start(cx);
@@ -324,9 +326,9 @@ impl Task {
         self.inquiry = None;
         self.unwelcomed = None;
         self.dispute.fresh_blocks = 0;
-        cx.starts.end(&self.id);
+        cx.admission.end(&self.id);
         if std::mem::take(&mut self.is_in_line) {
-            cx.starts.leave_line(&self.id);
+            cx.admission.leave_line(&self.id);
         }
         self.cancel_file_request(cx);
         self.session.unwant(cx);
@@ -508,7 +510,7 @@ impl Task {
             .poll_timeout()
             .filter(|due| *due <= cx.now && self.waits())
         {
-            cx.detours.note_lateness(cx.now - due);
+            cx.back_to_source.note_lateness(cx.now - due);
         }
         if self.session.window.is_none() {
             self.watch_pace(cx);

@@ -1,4 +1,4 @@
-//! Measures how fast a download's peers are, and decides when a [race](crate::races) is worth asking for.
+//! Measures how fast a download's peers are, and decides when a [race](crate::back_to_source::races) is worth asking for.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::Task;
-use super::state::Pace;
-use crate::blocks::BlockSet;
+use super::state::DownloadPace;
+use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::races::{RATED_SECONDS, RaceStep, bytes_in};
 use crate::context::Context;
-use crate::detours::Detour;
-use crate::ids::BlockIndex;
-use crate::layout::Layout;
-use crate::races::{RATED_SECONDS, RaceStep, bytes_in};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::file::layout::Layout;
 
 /// The time between two measurements.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
@@ -66,9 +66,9 @@ impl Task {
         }
     }
 
-    pub(super) fn begin_pace(&mut self, now: Now) -> &Pace {
+    pub(super) fn begin_pace(&mut self, now: Now) -> &DownloadPace {
         self.pace.get_or_insert_with(|| {
-            Box::new(Pace {
+            Box::new(DownloadPace {
                 began: now,
                 sampled: now,
                 bytes: 0,
@@ -87,8 +87,8 @@ impl Task {
     pub(super) fn note_pace(&mut self, cx: &mut Context<'_>, block: BlockIndex) {
         let bytes = self.session.bytes_of(block);
         cx.races.note_block(cx.now, bytes);
-        cx.detours.note_block(cx.now);
-        cx.starts.end(&self.id);
+        cx.back_to_source.note_block(cx.now);
+        cx.admission.end(&self.id);
         if let Some(pace) = &mut self.pace {
             pace.bytes += bytes;
             pace.total_bytes += bytes;
@@ -103,7 +103,7 @@ impl Task {
     }
 
     /// Whether short deltas set the pace. While no neighbour has some of the file's `blocks`, a slow reader may set it.
-    fn goes_by_deltas(&self, now: Now, pace: &Pace, blocks: u32) -> bool {
+    fn goes_by_deltas(&self, now: Now, pace: &DownloadPace, blocks: u32) -> bool {
         if pace.delta_saving <= pace.total_bytes / 100 * DELTA_SAVING_PERCENT {
             return false;
         }
@@ -163,12 +163,12 @@ impl Task {
             return None;
         }
         let is_in_slow_crowd =
-            cx.races.is_in_crowd(now) && (blocks < SHORT_BLOCKS || !cx.stretch().is_calm());
+            cx.races.is_in_crowd(now) && (blocks < SHORT_BLOCKS || !cx.multiplier().is_calm());
         let mut least_rest = if cx.races.is_proven(now) {
             SAMPLE_PERIOD
         } else if pace.rates.len() < RATED_SECONDS
             || cx.races.backs_off(now)
-            || is_in_slow_crowd && cx.races.waited(now) < cx.stretch().timeout(TOLERATED_WAIT)
+            || is_in_slow_crowd && cx.races.waited(now) < cx.multiplier().timeout(TOLERATED_WAIT)
         {
             return None;
         } else {
@@ -192,9 +192,9 @@ impl Task {
         let limit = self.lowest_limit().map_or(u64::MAX, |it| it.bytes_per_sec);
         // Even a host that uses its limit may wait for a peer's turn, which takes as long as a further block.
         let is_limited = rate.max(unseen_rate + block_rate) > limit / 2;
-        let trial = Detour::Trial { rate };
-        let may_help =
-            cx.detours.may_help(now, cx.stretch(), trial) && !self.has_tried_source(cx, trial);
+        let trial = BackToSource::Trial { rate };
+        let may_help = cx.back_to_source.may_help(now, cx.multiplier(), trial)
+            && !self.has_tried_source(cx, trial);
         if is_limited || !may_help || session.trails_its_equals() {
             return None;
         }

@@ -4,15 +4,15 @@ use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::Task;
-use super::state::Announcing;
-use crate::blocks::BlockSet;
+use super::state::AnnouncementState;
 use crate::context::Context;
-use crate::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
-use crate::message::SignedBatch;
-use crate::meta::Meta;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
+use crate::file::meta::Meta;
+use crate::file::version_rule::{Evidence, Knowledge, Moment, Reply};
 use crate::packed::Pack;
-use crate::rate_limit::RateLimit;
-use crate::version_rule::{Evidence, Knowledge, Moment, Reply};
+use crate::protocol::message::SignedBatch;
+use crate::protocol::rate_limit::RateLimit;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PackedTask {
@@ -24,7 +24,7 @@ pub(crate) struct PackedTask {
     newest: Option<(Version, Moment, Moment, Option<Reply>)>,
     authorized: Option<Version>,
     outdated: Option<Version>,
-    announcing: Announcing,
+    announcing: AnnouncementState,
     limit: Option<RateLimit>,
     last_gain_micros: u64,
 }

@@ -1,9 +1,9 @@
-//! The [priority](crate::priority) of a task's registration and reads.
+//! The [priority](crate::load::priority) of a task's registration and reads.
 
 use super::Task;
 use crate::context::Context;
-use crate::meta::Meta;
-use crate::priority::Class;
+use crate::file::meta::Meta;
+use crate::load::priority::Class;
 
 impl Task {
     /// Applies a change in whether all local callers are background.

@@ -1,4 +1,4 @@
-//! Runs a task's [race](crate::races): chooses each read, and judges whether it was faster than the peers.
+//! Runs a task's [race](crate::back_to_source::races): chooses each read, and judges whether it was faster than the peers.
 //!
 //! Reads work from the end of the file towards its beginning. Peers and leased readers prefer low blocks, so few blocks
 //! arrive twice, and a slow reader stops where it meets the race.
@@ -13,14 +13,14 @@ use dfnode_gossip::PeerId;
 
 use super::Task;
 use super::state::Race;
+use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::races::{PROOF_TIME, RaceMessage, RaceStep, SLOW_RESPONSE, bytes_in};
 use crate::context::Context;
-use crate::detours::Detour;
-use crate::ids::{BlockDigest, BlockIndex};
-use crate::message::{Extent, Lease};
-use crate::meta::{Meta, SourceFailure};
+use crate::file::ids::{BlockDigest, BlockIndex};
+use crate::file::meta::{Meta, SourceFailure};
 use crate::output::{Output, ReadPlan, Verdict};
-use crate::races::{PROOF_TIME, RaceMessage, RaceStep, SLOW_RESPONSE, bytes_in};
-use crate::reads::{Purpose, Unsigned};
+use crate::protocol::message::{Extent, Lease};
+use crate::source_read::{Purpose, Unsigned};
 
 /// The first read has the file's blocks divided by this, but at least one.
 const TRIAL_DIVISOR: u32 = 200;
@@ -77,10 +77,10 @@ impl Task {
             return;
         };
         if !cx.races.is_proven(cx.now) {
-            let trial = Detour::Trial {
+            let trial = BackToSource::Trial {
                 rate: cx.races.rate(cx.now),
             };
-            if !cx.allow_detour(trial) {
+            if !cx.allow_back_to_source(trial) {
                 return;
             }
             cx.races.note_trial(cx.now);
@@ -247,7 +247,7 @@ impl Task {
         let is_long_enough = read.done_to >= race.judged_from;
         let (bytes, latency) = (read.bytes, responded.saturating_since(read.asked));
         let mut spent = race.spent + bytes;
-        let took = cx.now.saturating_since(responded) + cx.detours.lateness();
+        let took = cx.now.saturating_since(responded) + cx.back_to_source.lateness();
         // The peers may have become faster. Races of other tasks share the link, so their bytes count as well.
         let to_beat = race.rate.max(cx.races.rate(cx.now));
         let needed = bytes_in(took, to_beat).saturating_mul(WINNING_PERCENT) / 100;

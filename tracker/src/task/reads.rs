@@ -5,14 +5,14 @@ use dfnode_gossip::Now;
 use super::Task;
 use super::confirmations::is_outage;
 use super::versions::MAX_RESTARTS;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::{BlockDigest, BlockIndex};
-use crate::message::{Extent, Lease, LeaseEnd, SignedBatch};
-use crate::meta::{Freshness, Meta, SourceFailure, SourceHead};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockDigest, BlockIndex};
+use crate::file::meta::{Freshness, Meta, SourceFailure, SourceHead};
+use crate::load::priority::Class;
 use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
-use crate::priority::Class;
-use crate::reads::{Purpose, Read, Unsigned};
+use crate::protocol::message::{Extent, Lease, LeaseEnd, SignedBatch};
+use crate::source_read::{Purpose, Read, Unsigned};
 
 /// While other hosts want the file, a read requests ahead the rest of its lease divided by this, but at least a piece.
 /// Other hosts can then take over three quarters of the rest without reaching requested bytes.
@@ -33,7 +33,7 @@ impl Task {
         if purpose == Purpose::Leased {
             self.reset_cut_off();
         }
-        let read = Read::new(lease.clone(), purpose, cx.now, cx.stretch());
+        let read = Read::new(lease.clone(), purpose, cx.now, cx.multiplier());
         let nothing_left = matches!(&lease.extent, Extent::Blocks { run, .. } if run.is_empty());
         let id = lease.id;
         self.reads.insert(id, read);
@@ -127,7 +127,7 @@ impl Task {
             let end = match meta.layout.blocks() {
                 None => u32::MAX,
                 Some(blocks) if meta.single || !meta.ranges => blocks,
-                Some(_) => meta.layout.blocks_of(crate::ids::PieceIndex(0)).end,
+                Some(_) => meta.layout.blocks_of(crate::file::ids::PieceIndex(0)).end,
             };
             if let Some(read) = self.reads.get_mut(&lease) {
                 read.meta = Some(meta.clone());

@@ -6,10 +6,10 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use crate::context::Context;
-use crate::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
-use crate::rate_limit::{DiskLimit, RateLimit};
-use crate::reads::{Purpose, Read};
-use crate::responses::Standing;
+use crate::peers::failure_detector::PeerStatus;
+use crate::protocol::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
+use crate::protocol::rate_limit::{DiskLimit, RateLimit};
+use crate::source_read::{Purpose, Read};
 
 /// How long to wait for the response to a read's final report before registering again.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -98,7 +98,7 @@ impl Task {
         let Some(read) = self.reads.get_mut(&lease) else {
             return;
         };
-        read.schedule_report(cx.now, cx.stretch());
+        read.schedule_report(cx.now, cx.multiplier());
         let is_long = read.run.end.saturating_sub(read.run.start) > read.blocks_per_piece();
         let is_further = is_long && end.is_none() && read.done_to > read_to;
         // The coordinator takes the metadata in a report as the source's reply.
@@ -128,7 +128,7 @@ impl Task {
         }
         cx.send(coordinator, Message::LeaseReport(report));
         if ends {
-            let timeout = cx.stretch_for(&coordinator).period(RESPONSE_TIMEOUT);
+            let timeout = cx.multiplier_for(&coordinator).period(RESPONSE_TIMEOUT);
             self.registration.expect_answer(cx.now + timeout);
         }
     }
@@ -158,7 +158,7 @@ impl Task {
         let Some(read) = self.reads.get_mut(&lease) else {
             return;
         };
-        read.schedule_report(cx.now, cx.stretch());
+        read.schedule_report(cx.now, cx.multiplier());
         let overdue = read
             .unanswered
             .filter(|sent| cx.now - *sent >= OVERDUE_AFTER);
@@ -166,11 +166,11 @@ impl Task {
             return self.report(cx, lease, None);
         };
         let standing = cx.standing(coordinator, sent);
-        if standing == Standing::Behind {
+        if standing == PeerStatus::Behind {
             return;
         }
         (read.unanswered, read.meta_reported) = (None, false);
-        if standing == Standing::CaughtUp {
+        if standing == PeerStatus::CaughtUp {
             self.report(cx, lease, None);
         } else if !self.registration.is_asking() {
             self.registration.coordinator_is_silent(cx.now);

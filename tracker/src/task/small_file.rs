@@ -6,11 +6,11 @@ use dfnode_gossip::PeerId;
 use super::Task;
 use super::state::FileRequest;
 use crate::context::{Context, LinkActivity};
-use crate::ids::{BlockDigest, BlockIndex, VersionId};
-use crate::layout::Layout;
-use crate::message::{Message, PeerRef, SignedBatch};
+use crate::file::ids::{BlockDigest, BlockIndex, VersionId};
+use crate::file::layout::Layout;
 use crate::output::{BlameReason, Output, Verdict};
-use crate::responses::{CHECK_TIME, PAUSED_AFTER, Standing};
+use crate::peers::failure_detector::{CHECK_TIME, PAUSED_AFTER, PeerStatus};
+use crate::protocol::message::{Message, PeerRef, SignedBatch};
 use crate::session::{FEW_LINKS, IDLE_TIMEOUT};
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
 use crate::wire;
@@ -47,7 +47,7 @@ impl Task {
             }
         } else if !needs_blocks {
             let may_be_large =
-                layout.is_none() && cx.starts.len() <= FEW_STARTS && cx.links.len() < FEW_LINKS;
+                layout.is_none() && cx.admission.len() <= FEW_STARTS && cx.links.len() < FEW_LINKS;
             if may_be_large || !cx.small_files.is_used {
                 let mut unlinked = peers.to_vec();
                 unlinked.retain(|named| !cx.small_files.peers.contains(&named.peer));
@@ -119,7 +119,7 @@ impl Task {
             began: cx.now,
             is_sent: false,
             confirmed: cx.now,
-            due: cx.now + cx.stretch_for(&holder).period(CHECK_TIME),
+            due: cx.now + cx.multiplier_for(&holder).period(CHECK_TIME),
             peers: peers.to_vec(),
         }));
         self.send_file_request(cx);
@@ -151,32 +151,32 @@ impl Task {
             return;
         };
         let (now, holder) = (cx.now, request.holder);
-        let standing = if cx.responses.is_heard_since(&holder, request.confirmed) {
-            Standing::CaughtUp
+        let standing = if cx.detector.is_heard_since(&holder, request.confirmed) {
+            PeerStatus::CaughtUp
         } else {
             cx.standing(holder, request.confirmed)
         };
-        request.due = cx.responses.next_look(now);
-        if standing == Standing::CaughtUp {
+        request.due = cx.detector.next_look(now);
+        if standing == PeerStatus::CaughtUp {
             // The file takes at least this long, which shows an overload before any file has come.
-            cx.responses.note_file(now, holder, now - request.began);
+            cx.detector.note_file(now, holder, now - request.began);
             request.confirmed = now;
             request.due = now
-                + cx.stretch_for(&holder).period(
+                + cx.multiplier_for(&holder).period(
                     IDLE_TIMEOUT
                         .max((now - request.began) / 2)
                         .min(MAX_FILE_WAIT),
                 );
         }
-        let longest = cx.stretch().timeout(MAX_FILE_WAIT) + cx.stretch_for(&holder).slack();
+        let longest = cx.multiplier().timeout(MAX_FILE_WAIT) + cx.multiplier_for(&holder).slack();
         let is_late = now - request.began >= longest;
         if is_late {
             cx.outliers.note_failure(now, holder, request.began);
         }
         // A supplier's uploads fill its queue, so a late host check alone is not worth a session.
-        let has_paused = standing == Standing::Paused
-            && now - request.confirmed >= cx.stretch().timeout(PAUSED_AFTER);
-        let is_silent = has_paused || standing == Standing::Gone;
+        let has_paused = standing == PeerStatus::Paused
+            && now - request.confirmed >= cx.multiplier().timeout(PAUSED_AFTER);
+        let is_silent = has_paused || standing == PeerStatus::Gone;
         if is_late || is_silent || !may_support(cx, &holder) || !self.session.wants {
             cx.small_files.send(holder, FileMessage::Cancel(self.id));
             self.end_file_request(cx, &holder);
@@ -221,7 +221,7 @@ impl Task {
             return None;
         };
         if let Some(request) = self.file_request.as_ref().filter(|it| it.holder == from) {
-            cx.responses.note_file(cx.now, from, cx.now - request.began);
+            cx.detector.note_file(cx.now, from, cx.now - request.began);
         }
         let batches = signed.batches;
         self.session
@@ -253,7 +253,7 @@ impl Task {
 
 /// Whether `peer` has sent `Supported`, or may yet do so on a new link.
 fn may_support(cx: &Context<'_>, peer: &PeerId) -> bool {
-    let is_new = |link: &LinkActivity| cx.now - link.opened < cx.stretch().timeout(CHECK_TIME);
+    let is_new = |link: &LinkActivity| cx.now - link.opened < cx.multiplier().timeout(CHECK_TIME);
     cx.small_files.peers.contains(peer)
         || cx.small_files.is_used && !cx.is_isolated(peer) && cx.links.get(peer).is_none_or(is_new)
 }

@@ -15,9 +15,9 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use crate::context::Context;
-use crate::ids::VersionId;
-use crate::message::{Extent, Lease, LeaseEnd, LeaseReport, Message};
-use crate::reads::{REPORT_PERIOD, Read};
+use crate::file::ids::VersionId;
+use crate::protocol::message::{Extent, Lease, LeaseEnd, LeaseReport, Message};
+use crate::source_read::{REPORT_PERIOD, Read};
 
 /// Blocks that no neighbour fetches within this time are assumed to be unwanted and are reported as spread.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ const MAX_SPREADING: usize = 4;
 
 /// A finished read and its trailing blocks that have not spread.
 #[derive(Debug)]
-pub(super) struct Spreading {
+pub(super) struct UnspreadBlocks {
     version: VersionId,
     run: Range<u32>,
     bytes: u64,
@@ -62,7 +62,7 @@ impl Task {
             if self.spreading.len() >= MAX_SPREADING {
                 return read.done_to;
             }
-            let spreading = Spreading {
+            let spreading = UnspreadBlocks {
                 version,
                 run: spread_to..read.done_to,
                 bytes: read.bytes,
@@ -90,7 +90,7 @@ impl Task {
             if cx.now < one.report_at {
                 return true;
             }
-            one.report_at = cx.now + cx.stretch().period(REPORT_PERIOD);
+            one.report_at = cx.now + cx.multiplier().period(REPORT_PERIOD);
             if cx.now < one.until {
                 one.run.start = session.spread_to(one.run.clone());
             } else {

@@ -6,12 +6,12 @@ use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::zone_judge::{Sample, ZoneRace};
-use crate::blocks::BlockSet;
-use crate::message::PeerRef;
+use crate::file::blocks::BlockSet;
+use crate::protocol::message::PeerRef;
 
 /// The state of a claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum ClaimState {
     /// The coordinator has not answered.
     Asked,
     /// This node holds the probe with this id. The read starts when the claim ends.
@@ -35,7 +35,7 @@ pub(super) struct FileRequest {
 
 /// The state of loss detection and unleased reads.
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct LossDetection {
     pub(super) looked: Option<Now>,
     pub(super) holes: BlockSet,
     /// Whether the coordinator is to be told that blocks are missing.
@@ -54,7 +54,7 @@ pub(super) struct Losses {
 
 /// How fast a download gets its blocks. It exists while callers wait for a file of known length.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct DownloadPace {
     /// When the callers began to wait.
     pub(super) began: Now,
     /// When the running measurement began, and the bytes that have arrived since, other than by a race.
@@ -75,7 +75,7 @@ pub(super) struct Pace {
     pub(super) behind: Option<Sample>,
 }
 
-/// One read of a [race](crate::races).
+/// One read of a [race](crate::back_to_source::races).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Race {
     pub(super) lease: u64,
@@ -93,7 +93,7 @@ pub(super) struct Race {
 
 /// This node's part in a task's events.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct Announcing {
+pub(super) struct AnnouncementState {
     /// Whether the coordinator wants this node to announce the task.
     pub(super) is_announcer: bool,
     /// Whether this node's probe has brought the version.
@@ -104,7 +104,7 @@ pub(super) struct Announcing {
 
 /// A download that no coordinator has welcomed yet.
 #[derive(Debug)]
-pub(super) struct Unwelcomed {
+pub(super) struct UnregisteredDownload {
     pub(super) since: Now,
     pub(super) greeted: Vec<PeerId>,
 }

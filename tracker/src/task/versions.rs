@@ -4,13 +4,13 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use super::arbitration::Dispute;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::ids::VersionId;
-use crate::message::{Extent, Lease, SignedBatch};
-use crate::meta::Meta;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::VersionId;
+use crate::file::meta::Meta;
 use crate::output::{Output, TaskEvent, TaskFailure};
-use crate::reads::Purpose;
+use crate::protocol::message::{Extent, Lease, SignedBatch};
+use crate::source_read::Purpose;
 
 /// Maximum number of version changes during one download.
 pub(super) const MAX_RESTARTS: u32 = 3;

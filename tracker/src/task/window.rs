@@ -4,10 +4,10 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use super::arbitration::Dispute;
-use crate::blocks::BlockSet;
 use crate::context::Context;
-use crate::message::{Extent, LeaseEnd};
+use crate::file::blocks::BlockSet;
 use crate::output::Output;
+use crate::protocol::message::{Extent, LeaseEnd};
 
 impl Task {
     /// Goes on with a window and the `stored` blocks. Requests that only ask about the version continue.

@@ -1,4 +1,4 @@
-//! Races the source against other zones, and reads it for the whole zone while it [wins](crate::routes).
+//! Races the source against other zones, and reads it for the whole zone while it [wins](crate::back_to_source::zone_routes).
 //!
 //! Only one host of a zone does that for a file: the first gateway that downloads and uploads, or the host that brings in a
 //! small file. It reads only pieces that a reader in another zone has begun, so it never repeats a lease of its own zone.
@@ -19,12 +19,12 @@ use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::Task;
 use super::zone_judge::{Sample, Stage, TIMES_FASTER, ZoneRace, rate_of};
+use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::races::{RaceMessage, RaceStep, bytes_in};
+use crate::back_to_source::zone_routes::RouteVerdict;
 use crate::context::Context;
-use crate::detours::Detour;
-use crate::ids::BlockIndex;
-use crate::meta::{Meta, SourceFailure};
-use crate::races::{RaceMessage, RaceStep, bytes_in};
-use crate::routes::RouteVerdict;
+use crate::file::ids::BlockIndex;
+use crate::file::meta::{Meta, SourceFailure};
 
 /// The zones' rate is measured for at least this long, and until so many blocks have come or the longer time is over.
 const RATING_TIME: Duration = Duration::from_secs(1);
@@ -109,11 +109,11 @@ impl Task {
     }
 
     /// Whether a race has shown that the source would not beat this task's peers. It says nothing if they send nothing.
-    pub(crate) fn has_tried_source(&self, cx: &Context<'_>, detour: Detour) -> bool {
-        let is_flowing = match detour {
-            Detour::Trial { .. } => true,
-            Detour::Stall { patience, .. } => {
-                !detour.is_overdue() && cx.now - self.session.last_gain < patience
+    pub(crate) fn has_tried_source(&self, cx: &Context<'_>, back_to_source: BackToSource) -> bool {
+        let is_flowing = match back_to_source {
+            BackToSource::Trial { .. } => true,
+            BackToSource::Stall { patience, .. } => {
+                !back_to_source.is_overdue() && cx.now - self.session.last_gain < patience
             }
         };
         is_flowing
@@ -193,7 +193,7 @@ impl Task {
         let run = run.start.max(run.end.saturating_sub(blocks))..run.end;
         let bytes = run.len() as u64 * block_bytes;
         let is_due = cx.races.routes.may_try(cx.now, self.source, &zones, bytes);
-        if !is_due || !cx.allow_detour(Detour::Trial { rate }) {
+        if !is_due || !cx.allow_back_to_source(BackToSource::Trial { rate }) {
             return;
         }
         cx.races.routes.note_trial(cx.now);
@@ -262,7 +262,7 @@ impl Task {
             // A pack responds only when it is whole, so its silence is no reason for the gateways to go on.
             let is_pack = self.session.meta.as_ref().is_some_and(Meta::may_be_pack);
             let zones_need = Duration::from_millis(rest.saturating_mul(1000) / race.rate.max(1));
-            if cx.now - asked >= cx.stretch().timeout(PATIENCE) + zones_need {
+            if cx.now - asked >= cx.multiplier().timeout(PATIENCE) + zones_need {
                 self.lose_zone_race(cx, true);
             } else if is_pack {
                 self.leave_crossing_to_source(cx);

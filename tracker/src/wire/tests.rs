@@ -8,8 +8,8 @@ use proptest::prelude::*;
 
 use self::samples::Draw;
 use super::*;
-use crate::blocks::BlockSet;
-use crate::ids::BlockIndex;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
 
 /// The number of random inputs for the decoder, unless `DFNODE_WIRE_INPUTS` is set.
 const INPUTS: u64 = 1_000_000;
@@ -123,11 +123,13 @@ proptest! {
 
 #[test]
 fn the_steps_of_races_have_fixed_bytes() {
-    use crate::races::RaceStep::{self, Ask, Granted, Lost, ReadsForZone, StartOver, ZoneTrial};
+    use crate::back_to_source::races::RaceStep::{
+        self, Ask, Granted, Lost, ReadsForZone, StartOver, ZoneTrial,
+    };
 
     let task = crate::TaskId::from_bytes([7; 32]);
     let version = crate::VersionId::derive("etag", b"1");
-    let verdict = crate::routes::RouteVerdict {
+    let verdict = crate::back_to_source::zone_routes::RouteVerdict {
         zone: dfnode_gossip::Zone::try_new("a").expect("a short name"),
         rate: 9,
         bytes: 8,

@@ -10,7 +10,7 @@ use dfnode_api::policy::Blocked;
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, classify, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
-use dfnode_tracker::{Detour, Digest};
+use dfnode_tracker::{BackToSource, Digest};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
@@ -195,7 +195,7 @@ async fn read(
                 let waited = began.elapsed();
                 if delay + waited + patience > MAX_WAIT
                     || hooks
-                        .allow_detour(None, Detour::Stall { waited, patience })
+                        .allow_back_to_source(None, BackToSource::Stall { waited, patience })
                         .await
                 {
                     return Err(StreamError::Stalled(patience));

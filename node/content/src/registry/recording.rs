@@ -208,9 +208,9 @@ async fn note_all(registries: Arc<Registries>, origin: Origin) {
             let batch = rest.by_ref().take(MAX_BATCH).collect();
             searched = note(registries, origin, batch, &deadline).await;
         }
-        let stretch = registries.client.node.hooks().stretch();
-        if stretch > 1 {
-            let _ = timeout(BATCH_PAUSE * (stretch - 1), pending.wanted(origin)).await;
+        let multiplier = registries.client.node.hooks().multiplier();
+        if multiplier > 1 {
+            let _ = timeout(BATCH_PAUSE * (multiplier - 1), pending.wanted(origin)).await;
         }
     }
 }

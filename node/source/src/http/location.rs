@@ -90,12 +90,12 @@ impl RequestContext<'_> {
                 Ok(answer) => answer.is_passing_error(),
                 Err(failure) => matches!(failure, SourceFailure::Transient { .. }),
             };
-            let is_detour =
+            let is_back_to_source =
                 !target.has_left_origin && answer.as_ref().is_ok_and(|it| it.redirect.is_some());
-            if !has_content || is_detour {
+            if !has_content || is_back_to_source {
                 let mut location = slot.lock().await;
                 if matches!(&*location, Location::At(it) if it.url == target.url) {
-                    let is_useless = is_detour || is_new && !is_passing;
+                    let is_useless = is_back_to_source || is_new && !is_passing;
                     *location = if is_useless {
                         Location::Useless
                     } else {

@@ -301,11 +301,11 @@ impl<'a> Supplier<'a> {
         let Some(reason) = reason.filter(|it| can_join || !is_bearable(it)) else {
             return Ok(());
         };
-        if let Some(detour) = self.pace.detour(reason, availability) {
+        if let Some(back_to_source) = self.pace.back_to_source(reason, availability) {
             let task = self.to.task;
             let asking = self
                 .context
-                .request(|reply| Report::Detour(task, detour, reply));
+                .request(|reply| Report::Detour(task, back_to_source, reply));
             if asking.await != Some(true) {
                 self.pace.note_refusal();
                 return Ok(());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{Detour, VersionId};
+use dfnode_tracker::{BackToSource, VersionId};
 
 /// The period over which a source's speed is measured.
 const WINDOW: Duration = Duration::from_secs(4);
@@ -110,7 +110,7 @@ impl GuestMonitor {
         &mut self,
         now: Now,
         gain: u64,
-        allow: impl FnOnce(Detour) -> bool,
+        allow: impl FnOnce(BackToSource) -> bool,
     ) -> bool {
         self.window.all += gain;
         let began = self.window.began;
@@ -121,20 +121,20 @@ impl GuestMonitor {
         if now - began < period {
             return false;
         }
-        let detour = self.detour(now);
-        if now - self.came < self.limit && !detour.is_none_or(allow) {
+        let back_to_source = self.back_to_source(now);
+        if now - self.came < self.limit && !back_to_source.is_none_or(allow) {
             return false;
         }
         self.window = Window::at(now);
-        detour.is_some()
+        back_to_source.is_some()
     }
 
     /// The reason to leave at the end of a period, if there is one.
-    fn detour(&self, now: Now) -> Option<Detour> {
+    fn back_to_source(&self, now: Now) -> Option<BackToSource> {
         let Window { began, own, all } = self.window;
         let stall = |since: Now, patience| {
             let waited = now - since;
-            (waited >= patience).then_some(Detour::Stall { waited, patience })
+            (waited >= patience).then_some(BackToSource::Stall { waited, patience })
         };
         let Some(supply) = self.last else {
             return stall(self.came, WINDOW);
@@ -149,7 +149,7 @@ impl GuestMonitor {
         let rate = all / (now - began).as_secs().max(1);
         let is_fast = rate >= enough.min(supply.length / time.as_secs().max(1));
         let ends_soon = own >= supply.length.saturating_sub(supply.nearby);
-        (!is_fast && !ends_soon).then_some(Detour::Trial { rate })
+        (!is_fast && !ends_soon).then_some(BackToSource::Trial { rate })
     }
 }
 
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_refused_guest_stays_within_its_timeout() {
-        let allow = |it| matches!(it, Detour::Stall { waited, .. } if waited.as_secs() >= 21);
+        let allow = |it| matches!(it, BackToSource::Stall { waited, .. } if waited.as_secs() >= 21);
         for (timeout, expected) in [(None, 21), (Some(Duration::from_secs(20)), 10)] {
             let mut patience = GuestMonitor::new(at(0), false, timeout);
             let left = (0..40).find(|second| patience.is_over(at(*second), 0, allow));

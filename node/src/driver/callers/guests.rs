@@ -113,7 +113,12 @@ impl Callers {
             let gain = sums[&waiting.authority()];
             let is_guest = waiting.awaits_digest(tasks, caller.task);
             let can_leave = is_guest || supply.is_none();
-            let allow = |detour| can_leave && machines.tracker.allow_detour(now, None, detour);
+            let allow = |back_to_source| {
+                can_leave
+                    && machines
+                        .tracker
+                        .allow_back_to_source(now, None, back_to_source)
+            };
             let is_over = waiting
                 .patience
                 .as_mut()

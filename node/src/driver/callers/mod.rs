@@ -183,8 +183,12 @@ impl Callers {
                 drop(stage.send(self.route(now, machines, tasks, job, moved)));
             }
             Report::IsAlone(reply) => drop(reply.send(is_alone)),
-            Report::Detour(task, detour, reply) => {
-                let _ = reply.send(machines.tracker.allow_detour(now, Some(task), detour));
+            Report::Detour(task, back_to_source, reply) => {
+                let _ = reply.send(machines.tracker.allow_back_to_source(
+                    now,
+                    Some(task),
+                    back_to_source,
+                ));
             }
             Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
             Report::Compared(caller, newer) => {

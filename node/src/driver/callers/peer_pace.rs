@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use dfnode_tracker::{Availability, Detour};
+use dfnode_tracker::{Availability, BackToSource};
 
 /// How long a stream waits for a block that no neighbour has, and over how long it measures its peers.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -110,15 +110,21 @@ impl PeerPace {
     }
 
     /// The question to the tracker for a proposed read. A block that nobody has needs none.
-    pub(super) fn detour(&self, reason: Reason, availability: Availability) -> Option<Detour> {
+    pub(super) fn back_to_source(
+        &self,
+        reason: Reason,
+        availability: Availability,
+    ) -> Option<BackToSource> {
         let patience = match reason {
-            Reason::Trial { peer_rate, .. } => return Some(Detour::Trial { rate: peer_rate }),
+            Reason::Trial { peer_rate, .. } => {
+                return Some(BackToSource::Trial { rate: peer_rate });
+            }
             Reason::Absent if availability == Availability::Absent => return None,
             Reason::Absent => PATIENCE,
             Reason::Slow => LONG_PATIENCE,
         };
         let waited = self.stalled;
-        Some(Detour::Stall { waited, patience })
+        Some(BackToSource::Stall { waited, patience })
     }
 
     /// Why the source should be read further, after a trial whose body `took` so long.
@@ -187,7 +193,7 @@ mod tests {
                 block_bytes: MB,
                 limit: u64::MAX,
             })?;
-            Some(pace.detour(reason, availability).is_some())
+            Some(pace.back_to_source(reason, availability).is_some())
         };
         let mut pace = PeerPace::default();
         pace.note_wait(PATIENCE);

@@ -16,7 +16,7 @@ use crate::driver::tasks::part_of;
 /// Maximum age at which [`GetRequest::seen`] counts as current on a calm host.
 const MAX_SEEN_AGE: Duration = Duration::from_secs(2);
 /// A host that is behind allows up to this multiple, because asking the source again would add to its work.
-const MAX_SEEN_STRETCH: u32 = 8;
+const MAX_SEEN_MULTIPLIER: u32 = 8;
 
 impl Callers {
     /// Registers a caller with the tracker, for `part` of the file.
@@ -35,7 +35,7 @@ impl Callers {
             credentialed: waiting.has_secrets,
             // An earlier version cannot change, so it is requested like content that is named by its digest.
             named: named.or(waiting.earlier),
-            seen: just_seen(request, machines.tracker.stretch(now)).map(|(version, _)| version),
+            seen: just_seen(request, machines.tracker.multiplier(now)).map(|(version, _)| version),
             max_age: request
                 .max_age
                 .unwrap_or_else(|| self.context.settings.borrow().max_age()),
@@ -100,8 +100,8 @@ impl Callers {
 }
 
 /// The version that the source has just named to the caller.
-pub(super) fn just_seen(request: &GetRequest, stretch: u32) -> Option<(VersionId, Instant)> {
-    let max_age = MAX_SEEN_AGE * stretch.min(MAX_SEEN_STRETCH);
+pub(super) fn just_seen(request: &GetRequest, multiplier: u32) -> Option<(VersionId, Instant)> {
+    let max_age = MAX_SEEN_AGE * multiplier.min(MAX_SEEN_MULTIPLIER);
     request
         .seen
         .filter(|(version, asked)| *version != NO_VALIDATOR && asked.elapsed() < max_age)

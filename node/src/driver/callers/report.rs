@@ -2,7 +2,7 @@
 
 use dfnode_api::access::{CallerId, Destination};
 use dfnode_api::get::GetError;
-use dfnode_tracker::{BlockIndex, Detour, Meta, TaskId, VersionId};
+use dfnode_tracker::{BackToSource, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ pub(in crate::driver) enum Report {
     /// The caller asks whether this node has no peers.
     IsAlone(oneshot::Sender<bool>),
     /// The caller asks whether it may read the source beside slow peers.
-    Detour(TaskId, Detour, oneshot::Sender<bool>),
+    Detour(TaskId, BackToSource, oneshot::Sender<bool>),
     /// The cache seems to have room for a task that is being streamed.
     HasRoom(TaskId),
     /// The versions that lie aside have been compared with that of the caller's task. One may be newer.

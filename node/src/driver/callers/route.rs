@@ -171,7 +171,7 @@ impl Callers {
             task,
             &clip(&had, &wanted(request.range, None)),
         );
-        let seen = just_seen(request, machines.tracker.stretch(now));
+        let seen = just_seen(request, machines.tracker.multiplier(now));
         // Only a response that the node reads itself can undo a refusal.
         if let Some((version, _)) = seen
             && !self.context.answers.refusals(request, None).own

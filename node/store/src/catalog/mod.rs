@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
-use dfnode_tracker::eviction::{EvictedSpares, Standing};
+use dfnode_tracker::eviction::{EvictedSpares, EvictionClass};
 use dfnode_tracker::packed::{Pack, PackedMap};
 
 pub(super) use self::order::Candidate;
@@ -63,11 +63,11 @@ struct Slot {
     entry: Arc<Entry>,
     /// Whether space has been reserved. Until then the task cannot be evicted.
     admitted: bool,
-    standing: Standing,
+    standing: EvictionClass,
 }
 
 impl Pack for Slot {
-    type Packed = (PackedEntry, Standing);
+    type Packed = (PackedEntry, EvictionClass);
     /// The cache's folder, and the total that its entries update.
     type Shared = (PathBuf, Arc<UnwrittenBytes>);
 
@@ -241,7 +241,7 @@ impl Catalog {
         let slot = Slot {
             entry,
             admitted,
-            standing: Standing::default(),
+            standing: EvictionClass::default(),
         };
         self.change(task, |catalog| catalog.slots.insert(task, slot));
     }

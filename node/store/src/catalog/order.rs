@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
-use dfnode_tracker::eviction::{Standing, age};
+use dfnode_tracker::eviction::{EvictionClass, age};
 
 use super::Catalog;
 use crate::entry::Entry;
@@ -116,12 +116,12 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn standing(&self, task: TaskId) -> Standing {
+    pub(crate) fn standing(&self, task: TaskId) -> EvictionClass {
         let slot = self.slots.get(&task);
         slot.map(|it| it.standing).unwrap_or_default()
     }
 
-    pub(crate) fn set_standing(&mut self, task: TaskId, standing: Standing) {
+    pub(crate) fn set_standing(&mut self, task: TaskId, standing: EvictionClass) {
         self.change(task, |catalog| {
             if let Some(slot) = catalog.slots.get_mut(&task) {
                 slot.standing = standing;

@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient;
-use dfnode_tracker::eviction::Standing;
+use dfnode_tracker::eviction::EvictionClass;
 use dfnode_tracker::{BlockSet, TaskId};
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -93,7 +93,7 @@ pub(crate) fn reopen(
             if let Some(spare) = loaded.spare_copies.remove(&found.task)
                 && spare.generation == found.record.generation
             {
-                let standing = Standing::with_uses(spare.uses);
+                let standing = EvictionClass::with_uses(spare.uses);
                 inner.catalog().set_standing(found.task, standing);
             }
             if is_lent && let Some(entry) = inner.entry(found.task) {

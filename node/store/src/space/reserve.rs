@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_tracker::eviction::Standing;
+use dfnode_tracker::eviction::EvictionClass;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::time::Instant;
 
@@ -133,7 +133,7 @@ impl Store {
     pub fn make_regular(&self, task: TaskId) {
         let mut catalog = self.inner().catalog();
         let was_spare = catalog.standing(task).is_spare();
-        catalog.set_standing(task, Standing::REGULAR);
+        catalog.set_standing(task, EvictionClass::REGULAR);
         drop(catalog);
         // The index must learn of the change.
         if was_spare {

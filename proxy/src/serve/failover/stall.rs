@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::BodyError;
 use dfnode_node::get::{ByteStream, SourcePolicy, StreamError};
-use dfnode_tracker::Detour;
+use dfnode_tracker::BackToSource;
 use hyper::Request;
 use hyper::header::RANGE;
 use tokio::time::Instant;
@@ -94,7 +94,7 @@ impl FailoverBody {
         let hooks = self.source.shared.node.hooks();
         let task = self.node.as_ref().and_then(|node| node.task());
         let is_allowed = hooks
-            .allow_detour(task, Detour::Stall { waited, patience })
+            .allow_back_to_source(task, BackToSource::Stall { waited, patience })
             .await;
         self.stall = Some(Stall {
             noticed,

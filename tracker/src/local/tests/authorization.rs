@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use crate::ids::BlockIndex;
+use crate::file::ids::BlockIndex;
 use crate::output::Output;
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;

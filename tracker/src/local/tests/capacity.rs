@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::succession::{register, too_many};
-use crate::blocks::BlockSet;
 use crate::coordinator::MAX_TABLE_BYTES;
-use crate::holds::Holds;
-use crate::layout::{MAX_BLOCK_BYTES, MAX_BLOCKS};
-use crate::message::{Extent, Message, Outcome, Registered};
-use crate::meta::{Meta, SourceHead};
+use crate::file::blocks::BlockSet;
+use crate::file::layout::{MAX_BLOCK_BYTES, MAX_BLOCKS};
+use crate::file::meta::{Meta, SourceHead};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Extent, Message, Outcome, Registered};
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker as _;
 

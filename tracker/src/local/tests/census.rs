@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::sessions::pair;
 use super::succession::register;
-use crate::ids::BlockIndex;
-use crate::message::{LeaseEnd, LeaseReport, Message, Outcome, Register, Registered};
+use crate::file::ids::BlockIndex;
+use crate::protocol::message::{LeaseEnd, LeaseReport, Message, Outcome, Register, Registered};
 
 fn is_report_request(message: &Message) -> bool {
     matches!(message, Message::Registered(registered) if registered.outcome == Outcome::Report)

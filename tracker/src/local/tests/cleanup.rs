@@ -8,8 +8,8 @@ use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
 use crate::local::Footprint;
-use crate::message::{Extent, Message, Outcome, Registered};
 use crate::output::Output;
+use crate::protocol::message::{Extent, Message, Outcome, Registered};
 use crate::tracker::Tracker;
 
 /// Longer than the lifetime of an unused table.

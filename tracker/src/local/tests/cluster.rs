@@ -7,15 +7,15 @@ use std::time::Duration;
 use dfnode_gossip::{Labels, Member, Now, PeerId, Zone};
 use ed25519_dalek::{Signer, SigningKey};
 
-use crate::confirmation::Confirmation;
-use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
+use crate::file::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
+use crate::file::meta::{Freshness, SourceFailure, SourceHead, Validators};
 use crate::local::{Config, LinkState, LocalTracker, MemberChange};
-use crate::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
-use crate::meta::{Freshness, SourceFailure, SourceHead, Validators};
 use crate::output::{Output, TaskEvent, TaskFailure, Verdict};
+use crate::peers::membership::View;
+use crate::protocol::confirmation::Confirmation;
+use crate::protocol::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
 use crate::task::DownloadRequest;
 use crate::tracker::{PieceReport, Tracker};
-use crate::view::View;
 
 const STEP: Duration = Duration::from_millis(5);
 

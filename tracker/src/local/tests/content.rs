@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::Cluster;
-use crate::ids::{BlockIndex, Digest, VersionId};
+use crate::file::ids::{BlockIndex, Digest, VersionId};
 
 const DIGEST: Digest = Digest::Sha256([7; 32]);
 const OURS: &str = "https://ours.example:443";

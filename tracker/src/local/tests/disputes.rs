@@ -8,12 +8,12 @@ use dfnode_gossip::{Now, PeerId};
 use ed25519_dalek::{Signer, SigningKey};
 
 use super::cluster::{Cluster, bytes, task};
-use crate::blocks::BlockSet;
-use crate::ids::BlockIndex;
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::file::meta::{Meta, SourceFailure, SourceHead};
 use crate::local::{Config, LocalTracker};
-use crate::message::{Extent, SignedBatch};
-use crate::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{Output, TaskEvent, TaskFailure};
+use crate::protocol::message::{Extent, SignedBatch};
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 use crate::{Digest, VersionId};

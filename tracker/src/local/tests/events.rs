@@ -5,8 +5,8 @@ use std::time::Duration;
 use dfnode_gossip::{Event, EventKind, Subject};
 
 use super::cluster::{Cluster, task};
-use crate::announced::MIN_ANNOUNCED_BYTES;
-use crate::events::Length;
+use crate::announcements::MIN_ANNOUNCED_BYTES;
+use crate::protocol::event_bodies::Length;
 use crate::{BlockIndex, BlockSet, Digest, Meta, Output, Progress, SourceHead, VersionId};
 
 const DIGEST: Digest = Digest::Sha256([7; 32]);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::ids::BlockIndex;
-use crate::meta::{SourceFailure, SourceHead};
+use crate::file::ids::BlockIndex;
+use crate::file::meta::{SourceFailure, SourceHead};
 use crate::output::TaskFailure;
 use crate::tracker::Tracker as _;
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::cluster::{Cluster, task};
-use crate::blocks::BlockSet;
-use crate::ids::VersionId;
-use crate::message::Extent;
-use crate::meta::{Freshness, SourceFailure};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::VersionId;
+use crate::file::meta::{Freshness, SourceFailure};
+use crate::file::version_rule::{Need, Ruling};
+use crate::protocol::message::Extent;
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
-use crate::version_rule::{Need, Ruling};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -35,7 +35,7 @@ fn with_file(nodes: u8, lifetime: Option<Duration>) -> (Cluster, Vec<usize>) {
 fn read_file(cluster: &mut Cluster, node: usize) {
     cluster.head(node);
     for block in 0..cluster.blocks(node) {
-        cluster.read_block(node, crate::ids::BlockIndex(block));
+        cluster.read_block(node, crate::file::ids::BlockIndex(block));
     }
     cluster.end_read(node);
 }

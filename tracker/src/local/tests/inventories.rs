@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use crate::blocks::BlockSet;
-use crate::ids::TaskId;
-use crate::message::{Extent, Message};
-use crate::meta::{Meta, SourceHead};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::TaskId;
+use crate::file::meta::{Meta, SourceHead};
+use crate::protocol::message::{Extent, Message};
 
 /// More than a coordinator has tables for.
 const FILES: u32 = 5000;

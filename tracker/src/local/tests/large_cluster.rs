@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use dfnode_gossip::{Labels, Member, Now, PeerId};
 
-use crate::blocks::BlockSet;
-use crate::ids::{TaskId, TaskPrefix};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{TaskId, TaskPrefix};
+use crate::file::meta::{Meta, SourceHead};
 use crate::inventory::{SCAN_SCORES, TOLD_COORDINATORS};
 use crate::local::{Config, LocalTracker, MemberChange};
-use crate::message::Message;
-use crate::meta::{Meta, SourceHead};
 use crate::output::Output;
-use crate::view::SCORES;
+use crate::peers::membership::SCORES;
+use crate::protocol::message::Message;
 
 const FILES: usize = 3000;
 const MEMBERS: usize = 1000;

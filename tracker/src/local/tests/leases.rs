@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
 use crate::TaskFailure;
-use crate::ids::BlockIndex;
-use crate::message::{Extent, Message, Outcome};
-use crate::meta::SourceFailure;
+use crate::file::ids::BlockIndex;
+use crate::file::meta::SourceFailure;
+use crate::protocol::message::{Extent, Message, Outcome};
 
 /// Blocks of 256 KiB in a piece of 4 MiB.
 const PIECE: u32 = 16;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
-use crate::blocks::BlockSet;
-use crate::holds::Holds;
-use crate::ids::BlockIndex;
-use crate::message::{Extent, Hello, Lease, Message, Outcome};
-use crate::meta::{Meta, SourceFailure, SourceHead};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::file::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{BlameReason, TaskFailure};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Extent, Hello, Lease, Message, Outcome};
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker as _;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
 use super::sessions::pair;
-use crate::blocks::BlockSet;
-use crate::holds::Holds;
-use crate::ids::BlockIndex;
-use crate::message::{DeclineReason, Have, Hello, Message, UploadOffer};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::BlockIndex;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{DeclineReason, Have, Hello, Message, UploadOffer};
 
 /// A pair whose taker waits for the first block, and a third node that offers what it holds.
 struct Offered {

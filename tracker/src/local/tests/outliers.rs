@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::message::Message;
-use crate::outliers::EJECTION_TIME;
 use crate::output::Output;
+use crate::peers::outliers::EJECTION_TIME;
+use crate::protocol::message::Message;
 
 struct Scene {
     cluster: Cluster,

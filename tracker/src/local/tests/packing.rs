@@ -6,14 +6,14 @@ use proptest::prelude::*;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::blocks::BlockSet;
-use crate::ids::{BlockIndex, TaskId};
-use crate::message::{Extent, Message};
-use crate::meta::{Meta, SourceHead};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockIndex, TaskId};
+use crate::file::meta::{Meta, SourceHead};
+use crate::file::version_rule::Need;
 use crate::output::Output;
+use crate::protocol::message::{Extent, Message};
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
-use crate::version_rule::Need;
 
 const HOLDER: usize = 0;
 const OTHER: usize = 1;

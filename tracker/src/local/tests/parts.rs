@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use crate::ids::BlockIndex;
-use crate::message::Extent;
-use crate::scope::Part;
+use crate::file::ids::BlockIndex;
+use crate::file::wanted_ranges::Part;
+use crate::protocol::message::Extent;
 use crate::task::DownloadRequest;
 use crate::tracker::Tracker;
 

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
-use crate::ids::BlockIndex;
-use crate::message::Extent;
+use crate::file::ids::BlockIndex;
 use crate::output::Output;
+use crate::protocol::message::Extent;
 
 const HOSTS: usize = 6;
 /// Three pieces of 64 blocks each.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::ids::TaskId;
-use crate::message::Message;
-use crate::priority::{Class, NOBODY_WAITS};
+use crate::file::ids::TaskId;
+use crate::load::priority::{Class, NOBODY_WAITS};
+use crate::protocol::message::Message;
 use crate::tracker::Tracker as _;
 
 const OTHER: TaskId = TaskId::from_bytes([9; 32]);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
-use crate::ids::{BlockIndex, TaskId};
-use crate::message::{Message, Want};
+use crate::file::ids::{BlockIndex, TaskId};
 use crate::output::Output;
+use crate::protocol::message::{Message, Want};
 
 /// Makes so many other files busy on every node.
 fn keep_busy(cluster: &mut Cluster, others: u8) {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
 use super::coordinators::read_whole;
-use crate::blocks::BlockSet;
-use crate::holds::Holds;
-use crate::ids::{BlockDigest, BlockIndex};
+use crate::file::blocks::BlockSet;
+use crate::file::ids::{BlockDigest, BlockIndex};
+use crate::file::meta::{Meta, SourceHead, Validators};
 use crate::local::{Config, LinkState, LocalTracker};
-use crate::message::{Batches, Have, Hello, Message};
-use crate::meta::{Meta, SourceHead, Validators};
 use crate::output::{BlameReason, Output, Verdict};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Batches, Have, Hello, Message};
 use crate::tracker::{PieceReport, Tracker};
 
 /// One node read the first block of a task that a second wants.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::holds::Holds;
-use crate::ids::BlockIndex;
-use crate::message::{Extent, Hello, Message};
-use crate::meta::SourceFailure;
+use crate::file::ids::BlockIndex;
+use crate::file::meta::SourceFailure;
+use crate::file::version_rule::{Need, Ruling};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Extent, Hello, Message};
 use crate::tracker::Tracker;
-use crate::version_rule::{Need, Ruling};
 
 const MOMENT: Duration = Duration::from_millis(20);
 

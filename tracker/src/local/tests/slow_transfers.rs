@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::ids::BlockIndex;
-use crate::layout::MIN_BLOCK_BYTES;
+use crate::file::ids::BlockIndex;
+use crate::file::layout::MIN_BLOCK_BYTES;
 use crate::local::LinkState;
-use crate::message::Message;
 use crate::output::Output;
+use crate::protocol::message::Message;
 
 const FIRST: BlockIndex = BlockIndex(0);
 

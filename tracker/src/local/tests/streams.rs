@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use crate::holds::Holds;
-use crate::message::{Have, Hello, Message, Outcome, Registered};
-use crate::meta::Meta;
+use crate::file::meta::Meta;
 use crate::output::{Output, TaskEvent};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{Have, Hello, Message, Outcome, Registered};
 
 /// The lengths in a node's `Meta` events, in order.
 fn emitted_lengths(cluster: &Cluster, node: usize) -> Vec<Option<u64>> {

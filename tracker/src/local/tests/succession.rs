@@ -5,11 +5,11 @@ use std::time::Duration;
 use dfnode_gossip::{Event, EventKind};
 
 use super::cluster::{Cluster, task};
-use crate::holds::Holds;
-use crate::ids::{BlockIndex, TaskId};
-use crate::message::{CoordinatorState, Message, Outcome, Register};
-use crate::meta::{Meta, SourceFailure, SourceHead, Validators};
+use crate::file::ids::{BlockIndex, TaskId};
+use crate::file::meta::{Meta, SourceFailure, SourceHead, Validators};
 use crate::output::Output;
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{CoordinatorState, Message, Outcome, Register};
 use crate::tracker::Tracker as _;
 
 pub(super) fn register(task: TaskId, wants: bool) -> Register {
@@ -198,7 +198,7 @@ fn a_full_coordinator_evicts_an_idle_table() {
     };
     for id in too_many() {
         let meta = Meta::of(&head, [1; 32]).expect("a small file");
-        let have = crate::blocks::BlockSet::all(1);
+        let have = crate::file::blocks::BlockSet::all(1);
         let now = cluster.now;
         cluster.nodes[0].restore(now, id, meta, have, Vec::new());
     }

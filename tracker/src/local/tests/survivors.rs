@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::message::{Extent, Message, Outcome};
-use crate::responses::CHECK_TIME;
+use crate::peers::failure_detector::CHECK_TIME;
+use crate::protocol::message::{Extent, Message, Outcome};
 use crate::tracker::Tracker as _;
 
 /// How the members vanish.

@@ -7,11 +7,11 @@ use std::time::Duration;
 use dfnode_gossip::Zone;
 
 use super::cluster::{Cluster, bytes, task};
-use crate::detours::Detour;
-use crate::message::{Extent, Have, Message, Outcome};
+use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::races::{RaceMessage, RaceStep};
+use crate::back_to_source::zone_routes::RouteVerdict;
 use crate::output::Output;
-use crate::races::{RaceMessage, RaceStep};
-use crate::routes::RouteVerdict;
+use crate::protocol::message::{Extent, Have, Message, Outcome};
 use crate::tracker::{PieceReport, Tracker};
 
 const MOMENT: Duration = Duration::from_millis(100);
@@ -88,7 +88,7 @@ fn crowd_in(
         .blocks()
         .expect("a length");
     for block in 0..blocks {
-        cluster.read_block(reader, crate::ids::BlockIndex(block));
+        cluster.read_block(reader, crate::file::ids::BlockIndex(block));
     }
     cluster.end_read(reader);
     let end = cluster.now + time;
@@ -276,21 +276,21 @@ fn a_stall_is_no_reason_to_read_a_source_that_has_lost() {
         }),
     };
     let tracker = &mut cluster.nodes[node];
-    let stall = |seconds| Detour::Stall {
+    let stall = |seconds| BackToSource::Stall {
         waited: Duration::from_secs(seconds),
         patience: Duration::from_secs(6),
     };
-    assert!(tracker.allow_detour(now, Some(task()), stall(6)));
+    assert!(tracker.allow_back_to_source(now, Some(task()), stall(6)));
     tracker.handle_race_message(now, mate, &message);
-    assert!(!tracker.allow_detour(now, Some(task()), stall(6)));
-    assert!(tracker.allow_detour(now, Some(task()), stall(60)));
-    assert!(tracker.allow_detour(now, None, stall(6)));
+    assert!(!tracker.allow_back_to_source(now, Some(task()), stall(6)));
+    assert!(tracker.allow_back_to_source(now, Some(task()), stall(60)));
+    assert!(tracker.allow_back_to_source(now, None, stall(6)));
     let (later, patience) = (now + Duration::from_secs(1), Duration::from_secs(1));
-    let silence = Detour::Stall {
+    let silence = BackToSource::Stall {
         waited: patience,
         patience,
     };
-    assert!(tracker.allow_detour(later, Some(task()), silence));
+    assert!(tracker.allow_back_to_source(later, Some(task()), silence));
 }
 
 /// Has one zone read a file with this `etag`, and tells the other that the source has won. A host of that other zone has the

@@ -5,15 +5,15 @@ use std::ops::Range;
 
 use dfnode_gossip::PeerId;
 
-use crate::holds::Holds;
-use crate::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
-use crate::layout::Layout;
-use crate::message::{
+use crate::file::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
+use crate::file::layout::Layout;
+use crate::file::meta::{Meta, SourceFailure, Validators};
+use crate::protocol::block_set_encoding::Holds;
+use crate::protocol::message::{
     AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,
     DeclineReason, Extent, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport, Message, Outcome,
     PeerRef, ReadDetail, Register, Registered, SignedBatch, TableCopy, UploadOffer, Want,
 };
-use crate::meta::{Meta, SourceFailure, Validators};
 use crate::rng::Rng;
 
 /// Kinds of messages.

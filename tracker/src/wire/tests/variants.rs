@@ -12,10 +12,12 @@ use std::net::SocketAddr;
 use dfnode_gossip::PeerId;
 
 use super::*;
-use crate::ids::{Digest, TaskId, VersionId};
-use crate::layout::Layout;
-use crate::message::{Border, Decline, DeclineReason, Hello, LeaseReport, PeerRef, Registered};
-use crate::meta::{SourceFailure, Validators};
+use crate::file::ids::{Digest, TaskId, VersionId};
+use crate::file::layout::Layout;
+use crate::file::meta::{SourceFailure, Validators};
+use crate::protocol::message::{
+    Border, Decline, DeclineReason, Hello, LeaseReport, PeerRef, Registered,
+};
 
 const TASK: TaskId = TaskId::from_bytes([1; 32]);
 const PEER: PeerId = PeerId::from_bytes([2; 32]);
