@@ -6,6 +6,8 @@
 
 mod announcements;
 mod back_to_source;
+#[doc(hidden)]
+pub mod compact;
 mod context;
 mod coordinator;
 #[doc(hidden)]
@@ -17,8 +19,6 @@ mod inventory;
 mod load;
 mod local;
 mod output;
-#[doc(hidden)]
-pub mod packed;
 mod peers;
 mod protocol;
 mod registration;

@@ -229,7 +229,7 @@ impl Driver {
 
     fn may_see(&self, who: Principal, task: TaskId) -> bool {
         let access = &self.machines.access;
-        // A look at the version opens a packed task.
+        // A look at the version opens a compact task.
         who.may_see(access.private_users(task, None))
             || who.may_see(access.private_users(task, self.tasks.meta(task)))
     }

@@ -306,7 +306,7 @@ impl Driver {
                 self.context.metrics.add_table_full(table, times - *counted);
                 *counted = times;
             }
-            self.tasks.pack();
+            self.tasks.compact();
             self.tasks.expire_superseded(now);
             self.tasks.release_loose(now, &mut self.machines);
             self.exchange

@@ -127,7 +127,7 @@ impl Store {
 
     pub(crate) fn is_loose(&self, task: TaskId) -> bool {
         let catalog = self.inner().catalog();
-        catalog.is_packed(task) == Some(false)
+        catalog.is_compact(task) == Some(false)
             && catalog.entry(task).is_some_and(|it| it.is_loose())
     }
 

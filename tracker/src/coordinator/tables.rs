@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use dfnode_gossip::Now;
 
 use super::table::Table;
+use crate::compact::free_unused;
 use crate::file::ids::TaskId;
-use crate::packed::free_unused;
 
 #[derive(Debug)]
 struct Entry {

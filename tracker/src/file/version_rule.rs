@@ -196,7 +196,7 @@ impl Knowledge {
         self.newest.as_ref()
     }
 
-    /// Replaces the newest evidence without applying the rule. Only for packing a task.
+    /// Replaces the newest evidence without applying the rule. Only for compacting a task.
     pub(crate) const fn with_newest(self, newest: Option<Evidence>) -> Self {
         Self { newest, ..self }
     }

@@ -9,7 +9,7 @@
 //! not take a ranking of each (`sieve`). Entries last 10 to 20 minutes. A coordinator that does not acknowledge them,
 //! like the first 0.1.0, gets one `Register` per file.
 //!
-//! After a node has used one or two thousand other files, it packs an idle one, and sends its neighbours `Bye`.
+//! After a node has used one or two thousand other files, it compacts an idle one, and sends its neighbours `Bye`.
 //!
 //! For a file without a table, the coordinator sends `Report` to up to three listed holders before it uses the source.
 //! A new rank 1 has no inventories, so the ranks that it probes `Redirect` up to three holders to it. Without a table

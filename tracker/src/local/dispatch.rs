@@ -54,8 +54,8 @@ impl LocalTracker {
                 if let Some(task) = self.tasks.get_mut(&id) {
                     task.start(&mut context!(self, now));
                 }
-            } else if self.tasks.is_packing_due() {
-                self.tasks.pack(&mut context!(self, now));
+            } else if self.tasks.is_compaction_due() {
+                self.tasks.compact(&mut context!(self, now));
             } else {
                 self.tasks.refresh();
                 return;

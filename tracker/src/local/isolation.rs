@@ -2,8 +2,7 @@
 
 use dfnode_gossip::{EventKind, Now, PeerId};
 
-use super::LocalTracker;
-use super::context;
+use super::{LocalTracker, context};
 use crate::output::{BlameReason, Output};
 use crate::task::Task;
 
@@ -95,7 +94,7 @@ impl LocalTracker {
         self.isolated.insert(peer, reason);
         self.accusations.remove(&peer);
         let mut cx = context!(self, now);
-        // A packed task has all blocks, no neighbour and no coordinator, so nothing changes for it.
+        // A compact task has all blocks, no neighbour and no coordinator, so nothing changes for it.
         for id in self.tasks.open() {
             if let Some(task) = self.tasks.get_mut(&id) {
                 task.isolate(&mut cx, &peer, reason);

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_gossip::Now;
 
+use crate::compact::CompactMap;
 use crate::context::Context;
 use crate::file::ids::TaskId;
-use crate::packed::PackedMap;
 use crate::task::Task;
 
 /// Maximum number of tasks handled per timeout. Thousands may be due at once, which would block the event loop.
 const MAX_DUE: usize = 1024;
-/// A task at rest is packed after one to two times this many other tasks were opened. Packing ends the task's session,
+/// A task at rest is compacted after one to two times this many other tasks were opened. That ends the task's session,
 /// so the delay protects the files that other hosts are still downloading.
-const PACK_PERIOD: usize = 1024;
+const COMPACTION_PERIOD: usize = 1024;
 
 /// Tasks indexed by id and by deadline, so that a timeout visits only those that are due.
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
-    /// A packed task is at rest, and has no neighbours and no deadline.
-    by_id: PackedMap<Task>,
+    /// A compact task is at rest, and has no neighbours and no deadline.
+    by_id: CompactMap<Task>,
     due_at: BTreeMap<TaskId, Now>,
     queue: BTreeSet<(Now, TaskId)>,
     /// Tasks with no callers and no blocks.
@@ -50,7 +50,7 @@ impl Tasks {
         self.by_id.get(id)
     }
 
-    /// A task, unless it is packed.
+    /// A task, unless it is compacted.
     pub(super) fn get_open(&self, id: &TaskId) -> Option<&Task> {
         self.by_id.get_open(id)
     }
@@ -89,7 +89,7 @@ impl Tasks {
         rest.map(|(id, open)| (id, open.is_none_or(Task::is_at_rest)))
     }
 
-    /// The tasks that are not packed.
+    /// The tasks that are not compact.
     pub(super) fn open(&self) -> Vec<TaskId> {
         self.by_id.open_keys()
     }
@@ -105,22 +105,22 @@ impl Tasks {
         self.by_id.remove(id)
     }
 
-    pub(super) fn is_packing_due(&mut self) -> bool {
-        self.by_id.is_sweep_due(PACK_PERIOD)
+    pub(super) fn is_compaction_due(&mut self) -> bool {
+        self.by_id.is_sweep_due(COMPACTION_PERIOD)
     }
 
-    /// Packs the tasks that have been at rest since the last call.
-    pub(super) fn pack(&mut self, cx: &mut Context<'_>) {
+    /// Compacts the tasks that have been at rest since the last call.
+    pub(super) fn compact(&mut self, cx: &mut Context<'_>) {
         self.by_id.sweep(|id, task| {
-            let packed = task.pack(cx)?;
+            let compacted = task.compact(cx)?;
             self.touched.push(id);
-            Some(packed)
+            Some(compacted)
         });
     }
 
     #[cfg(test)]
-    pub(super) fn packed_bytes(&self, id: &TaskId) -> Option<usize> {
-        self.by_id.packed_bytes(id)
+    pub(super) fn compact_bytes(&self, id: &TaskId) -> Option<usize> {
+        self.by_id.compact_bytes(id)
     }
 
     /// Up to [`MAX_DUE`] tasks whose deadline has passed.

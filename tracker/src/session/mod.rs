@@ -40,6 +40,7 @@ use self::download_account::DownloadAccount;
 use self::neighbour::{HandshakeState, Neighbour};
 pub(crate) use self::neighbour_selection::FEW_LINKS;
 pub(crate) use self::transfer_timeout::IDLE_TIMEOUT;
+use crate::compact::free_unused;
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::digest_ledger::Ledger;
@@ -49,7 +50,6 @@ use crate::file::wanted_ranges::{Part, Scope};
 use crate::file::window::Window;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{Output, TaskEvent};
-use crate::packed::free_unused;
 use crate::protocol::message::SignedBatch;
 use crate::protocol::rate_limit::RateLimit;
 

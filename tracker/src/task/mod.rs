@@ -3,12 +3,12 @@
 mod announce;
 mod arbitration;
 mod claim;
+mod compact;
 mod confirmations;
 mod coordination;
 mod hints;
 mod losses;
 mod pace;
-mod packed;
 mod priorities;
 mod races;
 mod reads;
@@ -33,13 +33,13 @@ pub(crate) use self::state::ClaimState;
 use self::state::{
     AnnouncementState, DownloadPace, FileRequest, LossDetection, UnregisteredDownload,
 };
+use crate::compact::free_unused;
 use crate::context::Context;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::file::version_rule::Knowledge;
 use crate::file::wanted_ranges::Part;
 use crate::inventory::TOLD_COORDINATORS;
 use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
-use crate::packed::free_unused;
 use crate::protocol::message::{LeaseEnd, Message};
 use crate::protocol::rate_limit::DiskLimit;
 use crate::registration::{Registration, Step};
@@ -68,7 +68,7 @@ pub struct DownloadRequest {
     pub part: Option<Part>,
 }
 
-/// State that must outlast the callers also belongs in `packed.rs`.
+/// State that must outlast the callers also belongs in `compact.rs`.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "the flags are independent, not states of one machine"

@@ -1,6 +1,7 @@
 //! The tasks that this node holds or wants: their versions, files and completion.
 
 mod adoption;
+mod compact;
 mod completion;
 mod delta_bases;
 mod earlier_versions;
@@ -8,13 +9,12 @@ mod early_blocks;
 mod entry;
 mod failures;
 mod files;
-mod packed;
+mod from_pack;
 mod pieces;
 mod removal;
 mod state;
 mod streaming;
 mod superseded;
-mod unpacked;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -31,7 +31,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_base::limits::{ByteRate, Limiter};
 use dfnode_gossip::Now;
 use dfnode_store::{Progress, ReserveError};
-use dfnode_tracker::packed::PackedMap;
+use dfnode_tracker::compact::CompactMap;
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
 
@@ -46,8 +46,8 @@ use super::context::Machines;
 
 type Context = super::context::Context<Report>;
 
-/// Idle entries are packed whenever this many were opened.
-const PACK_PERIOD: usize = 256;
+/// Idle entries are compacted whenever this many were opened.
+const COMPACTION_PERIOD: usize = 256;
 /// Minimum interval between uses reported to the store. Each one adds a record to its index.
 const USE_NOTED_EVERY_MS: u64 = 10_000;
 
@@ -80,7 +80,7 @@ pub(super) struct ReservedFile {
 /// Every task that this node holds or wants.
 pub(super) struct Tasks {
     context: Context,
-    entries: PackedMap<Entry>,
+    entries: CompactMap<Entry>,
     stopped: VecDeque<TaskId>,
     matched: VecDeque<TaskId>,
     /// The blocks from the source of the tasks that wait for a reservation.
@@ -102,7 +102,7 @@ impl Tasks {
             }
         });
         Self {
-            entries: PackedMap::new(context.clone()),
+            entries: CompactMap::new(context.clone()),
             context,
             stopped: VecDeque::new(),
             matched: VecDeque::new(),
@@ -229,8 +229,8 @@ impl Tasks {
     }
 
     fn entry(&mut self, task: TaskId) -> &mut Entry {
-        if self.entries.is_sweep_due(PACK_PERIOD) {
-            self.pack();
+        if self.entries.is_sweep_due(COMPACTION_PERIOD) {
+            self.compact();
         }
         let new = || Entry::new(TaskUrl::default(), self.context.limits.task.rate());
         self.entries.get_or_insert_with(task, new)

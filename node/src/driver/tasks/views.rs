@@ -6,7 +6,7 @@ use dfnode_api::get::TaskView;
 use dfnode_api::names::{Audience, Confidential, Privacy};
 use dfnode_api::principal::Principal;
 use dfnode_source::share::is_share;
-use dfnode_tracker::packed::Form;
+use dfnode_tracker::compact::Form;
 use dfnode_tracker::{TaskId, WaitReason};
 use url::Url;
 
@@ -53,7 +53,7 @@ impl Tasks {
                     !one.requests.is_empty(),
                     one.last_used_unix_ms,
                 ),
-                Form::Packed(one) => (
+                Form::Compacted(one) => (
                     audience(&one.privacy, Some(one.is_public)),
                     false,
                     one.last_used_unix_ms,

@@ -193,7 +193,7 @@ pub(crate) fn run(inner: &Inner) {
         match commit(inner, &work) {
             Ok(()) => {
                 drop(work);
-                inner.catalog().pack();
+                inner.catalog().compact();
                 inner
                     .committer
                     .served

@@ -12,14 +12,14 @@ use std::sync::Arc;
 
 use dfnode_base::ambient;
 use dfnode_tracker::TaskId;
+use dfnode_tracker::compact::{Compact, CompactMap};
 use dfnode_tracker::eviction::{EvictedSpares, EvictionClass};
-use dfnode_tracker::packed::{Pack, PackedMap};
 
 pub(super) use self::order::Candidate;
 use self::order::LruOrder;
 pub use self::protection::ProtectedFrom;
 use self::protection::Protection;
-use super::entry::{Entry, PackedEntry, UnwrittenBytes};
+use super::entry::{CompactEntry, Entry, UnwrittenBytes};
 use crate::blocks::files::path_in;
 use crate::lookup::url_filter::UrlFilter;
 use crate::recovery::newer_tasks::NewerTask;
@@ -30,13 +30,13 @@ const MAX_LEAD_MS: u64 = 50_000;
 const MAX_AHEAD_MS: u64 = 60_000;
 /// Idle files are closed after this many reads, which bounds how many stay open.
 const READS_PER_SWEEP: usize = 256;
-/// At startup, entries are packed in groups of this size.
-const PACK_PERIOD: usize = 256;
+/// At startup, entries are compacted in groups of this size.
+const COMPACTION_PERIOD: usize = 256;
 
 /// All tasks and their reservations.
 pub(super) struct Catalog {
-    slots: PackedMap<Slot>,
-    pub(super) packed_urls: UrlFilter,
+    slots: CompactMap<Slot>,
+    pub(super) compact_urls: UrlFilter,
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
@@ -66,19 +66,24 @@ struct Slot {
     standing: EvictionClass,
 }
 
-impl Pack for Slot {
-    type Packed = (PackedEntry, EvictionClass);
+impl Compact for Slot {
+    type Compacted = (CompactEntry, EvictionClass);
     /// The cache's folder, and the total that its entries update.
     type Shared = (PathBuf, Arc<UnwrittenBytes>);
 
-    fn unpack(
+    fn expand(
         task: TaskId,
-        (packed, standing): Self::Packed,
+        (compacted, standing): Self::Compacted,
         (folder, unwritten): &Self::Shared,
     ) -> Self {
         let path_of = |generation| path_in(folder, task, generation);
         Self {
-            entry: Arc::new(Entry::unpack(task, &packed, path_of, Arc::clone(unwritten))),
+            entry: Arc::new(Entry::expand(
+                task,
+                &compacted,
+                path_of,
+                Arc::clone(unwritten),
+            )),
             admitted: true,
             standing,
         }
@@ -90,8 +95,8 @@ impl Catalog {
     pub(super) fn new(folder: PathBuf, quota: u64) -> Self {
         let unwritten = Arc::default();
         Self {
-            slots: PackedMap::new((folder, Arc::clone(&unwritten))),
-            packed_urls: UrlFilter::new(),
+            slots: CompactMap::new((folder, Arc::clone(&unwritten))),
+            compact_urls: UrlFilter::new(),
             newer: BTreeMap::new(),
             pins: BTreeMap::new(),
             protected: BTreeMap::new(),
@@ -132,7 +137,7 @@ impl Catalog {
         self.recount(task, change)
     }
 
-    /// Like [`Self::change`], but a packed task stays packed.
+    /// Like [`Self::change`], but a compact task stays compact.
     fn recount<T>(&mut self, task: TaskId, change: impl FnOnce(&mut Self) -> T) -> T {
         if let Some((bytes, candidate)) = self.share_of(task) {
             self.used_bytes -= bytes;
@@ -213,21 +218,21 @@ impl Catalog {
         self.last_use_ms = self.last_use_ms.max(entry.used_at_ms());
         entry.set_charge(entry.needed_bytes());
         self.insert(Arc::new(entry), true);
-        if self.slots.is_sweep_due(PACK_PERIOD) {
-            self.pack();
+        if self.slots.is_sweep_due(COMPACTION_PERIOD) {
+            self.compact();
         }
     }
 
-    /// Packs the idle entries.
-    pub(super) fn pack(&mut self) {
+    /// Compacts the idle entries.
+    pub(super) fn compact(&mut self) {
         self.slots.sweep(|task, slot| {
             // Without another reference, nobody can change the entry, and no commit of it is pending.
             let is_unused = Arc::get_mut(&mut slot.entry).is_some();
             let is_idle = is_unused && slot.admitted && !self.pins.contains_key(&task);
-            let packed = is_idle.then(|| slot.entry.pack())??;
+            let compacted = is_idle.then(|| slot.entry.compact())??;
             let url = slot.entry.about().url.unwrap_or_default();
-            self.packed_urls.insert(&url);
-            Some((packed, slot.standing))
+            self.compact_urls.insert(&url);
+            Some((compacted, slot.standing))
         });
     }
 
@@ -345,7 +350,7 @@ impl Catalog {
     }
 
     /// Returns `None` for an unknown task.
-    pub(super) fn is_packed(&self, task: TaskId) -> Option<bool> {
+    pub(super) fn is_compact(&self, task: TaskId) -> Option<bool> {
         self.slots
             .contains_key(&task)
             .then(|| self.slots.get_open(&task).is_none())
@@ -362,7 +367,7 @@ impl Catalog {
         all.filter_map(move |(task, _)| self.peek(task, &look))
     }
 
-    /// The entries that are not packed.
+    /// The entries that are not compact.
     pub(super) fn open_entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
         let open = self.slots.open_keys().into_iter();
         open.filter_map(|task| self.entry(task))
@@ -456,8 +461,8 @@ impl Catalog {
 
 #[cfg(test)]
 impl Catalog {
-    pub(super) fn packed_bytes(&self, task: TaskId) -> Option<usize> {
-        self.slots.packed_bytes(&task)
+    pub(super) fn compact_bytes(&self, task: TaskId) -> Option<usize> {
+        self.slots.compact_bytes(&task)
     }
 
     /// Compares the totals with what a walk through all tasks finds.

@@ -1,4 +1,4 @@
-//! What keeps a task from eviction: pins while it is in use, and holds, under which it stays closed and packed.
+//! What keeps a task from eviction: pins while it is in use, and holds, under which it stays closed and compact.
 
 use dfnode_tracker::TaskId;
 

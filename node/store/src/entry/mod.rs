@@ -6,13 +6,13 @@
 
 mod account;
 mod begun;
+mod compact;
 mod file;
 mod fresh;
 mod loose;
 mod moved;
 mod output;
 mod outside;
-mod packed;
 mod run;
 mod snapshot;
 mod subtrees;
@@ -33,11 +33,11 @@ use tokio::sync::{oneshot, watch};
 
 use self::account::SpaceAccount;
 pub(super) use self::account::UnwrittenBytes;
+pub(super) use self::compact::CompactEntry;
 pub use self::fresh::MAX_FRESH_TIME;
 use self::fresh::UnsyncedCopy;
 use self::outside::Outside;
 pub(super) use self::outside::{FileFingerprint, MAX_TWINS, OutsideMode};
-pub(super) use self::packed::PackedEntry;
 pub(super) use self::run::FULL_RUN_BYTES;
 use self::subtrees::Subtrees;
 use self::verification::Verification;

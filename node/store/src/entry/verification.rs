@@ -133,7 +133,7 @@ pub(crate) struct Verification {
 
 /// A [`Verification`] while no write is in progress.
 #[derive(Serialize, Deserialize)]
-pub(super) struct PackedVerification {
+pub(super) struct CompactVerification {
     verified: Holds,
     round: u64,
     since_micros: Option<u64>,
@@ -142,8 +142,8 @@ pub(super) struct PackedVerification {
 }
 
 impl Verification {
-    pub(super) fn pack(&self, blocks: Option<u32>) -> PackedVerification {
-        PackedVerification {
+    pub(super) fn compact(&self, blocks: Option<u32>) -> CompactVerification {
+        CompactVerification {
             verified: Holds::pack(&self.verified, blocks),
             round: self.round,
             since_micros: self.since.map(Now::as_micros),
@@ -152,13 +152,13 @@ impl Verification {
         }
     }
 
-    pub(super) fn unpack(packed: &PackedVerification, blocks: Option<u32>) -> Self {
+    pub(super) fn expand(compacted: &CompactVerification, blocks: Option<u32>) -> Self {
         Self {
-            verified: packed.verified.unpack(blocks).unwrap_or_default(),
-            round: packed.round,
-            since: packed.since_micros.map(Now::from_micros),
-            stamp: packed.stamp,
-            touches: packed.touches,
+            verified: compacted.verified.unpack(blocks).unwrap_or_default(),
+            round: compacted.round,
+            since: compacted.since_micros.map(Now::from_micros),
+            stamp: compacted.stamp,
+            touches: compacted.touches,
             ..Self::default()
         }
     }

@@ -77,7 +77,7 @@ impl Store {
                 let list = move |inner: &Inner| Ok(inner.list_in_spare(&synced)?);
                 self.blocking(list).await?;
             }
-            self.inner().catalog().pack();
+            self.inner().catalog().compact();
         }
         outcome
     }
@@ -118,7 +118,7 @@ impl Store {
             };
             // This fails only while the store closes.
             let _ = self.blocking(verify).await;
-            self.inner().catalog().pack();
+            self.inner().catalog().compact();
         }
     }
 

@@ -1,4 +1,4 @@
-//! Questions about many tasks, which open none of the packed ones.
+//! Questions about many tasks, which open none of the compact ones.
 
 use dfnode_tracker::TaskId;
 
@@ -14,14 +14,14 @@ impl Store {
     /// Whether the task is stored, whole or in part.
     #[doc(hidden)]
     pub fn has_any(&self, task: TaskId) -> bool {
-        self.inner().catalog().is_packed(task).is_some()
+        self.inner().catalog().is_compact(task).is_some()
     }
 
-    /// Whether all of the task is here. Only a whole file is packed.
+    /// Whether all of the task is here. Only a whole file is compacted.
     #[doc(hidden)]
     pub fn has_all(&self, task: TaskId) -> bool {
-        let is_packed = self.inner().catalog().is_packed(task);
-        is_packed.is_some_and(|it| it || self.summary(task).is_some_and(|it| it.is_whole()))
+        let is_compact = self.inner().catalog().is_compact(task);
+        is_compact.is_some_and(|it| it || self.summary(task).is_some_and(|it| it.is_whole()))
     }
 
     /// Those of `tasks` of which something is missing. It sorts them, so that one walk finds most. Blocking.
@@ -30,23 +30,23 @@ impl Store {
         tasks.sort_unstable_by_key(|it| {
             it.as_bytes().first_chunk().copied().map(u64::from_be_bytes)
         });
-        let mut unpacked = Vec::new();
+        let mut expanded = Vec::new();
         for step in tasks.chunks(TASKS_PER_STEP) {
             let catalog = self.inner().catalog();
             let mut rest = catalog.after(None);
             for &task in step {
                 let near = rest.by_ref().take(MAX_GAP).find(|it| it.0 == task);
-                let is_packed = if let Some((_, is_open)) = near {
+                let is_compact = if let Some((_, is_open)) = near {
                     !is_open
                 } else {
                     rest = catalog.after(Some(task));
-                    catalog.is_packed(task) == Some(true)
+                    catalog.is_compact(task) == Some(true)
                 };
-                unpacked.extend((!is_packed).then_some(task));
+                expanded.extend((!is_compact).then_some(task));
             }
         }
-        unpacked.retain(|task| !self.has_all(*task));
-        unpacked
+        expanded.retain(|task| !self.has_all(*task));
+        expanded
     }
 
     /// The tasks with the URL `name`, or below it if it ends in `/`, each with its URL. Queries are ignored. Blocking.
@@ -72,7 +72,7 @@ impl Store {
         let (mut found, mut last) = (Vec::new(), None);
         loop {
             let catalog = self.inner().catalog();
-            let may_be_packed = name.is_none_or(|name| catalog.packed_urls.may_have(name));
+            let may_be_compact = name.is_none_or(|name| catalog.compact_urls.may_have(name));
             let tasks: Vec<_> = catalog.after(last).take(TASKS_PER_STEP).collect();
             drop(catalog);
             let Some((end, _)) = tasks.last() else {
@@ -81,7 +81,7 @@ impl Store {
             last = Some(*end);
             for (task, _) in tasks
                 .into_iter()
-                .filter(|(_, is_open)| *is_open || may_be_packed)
+                .filter(|(_, is_open)| *is_open || may_be_compact)
             {
                 let url = self.inner().catalog().peek(task, |entry| entry.about().url);
                 let url = url.flatten().filter(|url| is_wanted(url));

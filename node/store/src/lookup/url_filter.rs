@@ -1,8 +1,8 @@
-//! A Bloom filter of URLs and their folders. It spares a search for an absent URL from unpacking every task.
+//! A Bloom filter of URLs and their folders. It spares a search for an absent URL from expanding every task.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-/// With 100,000 files, one search in a hundred looks at the packed tasks in vain.
+/// With 100,000 files, one search in a hundred looks at the compact tasks in vain.
 const BYTES: usize = 256 * 1024;
 
 /// It never forgets, which can only make a search slower.

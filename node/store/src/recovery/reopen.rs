@@ -106,7 +106,7 @@ pub(crate) fn reopen(
     }
     for task in loaded.spare_copies.into_keys() {
         // An older release has removed it.
-        if inner.catalog().is_packed(task).is_none()
+        if inner.catalog().is_compact(task).is_none()
             && !inner.catalog().is_held(task)
             && !loaded.newer.contains(&task)
         {
@@ -151,7 +151,7 @@ fn is_signed(found: &Indexed) -> bool {
 /// Whether a task is held, but not in the catalog.
 fn is_lost(inner: &Inner, task: TaskId) -> bool {
     let catalog = inner.catalog();
-    catalog.is_held(task) && catalog.is_packed(task).is_none()
+    catalog.is_held(task) && catalog.is_compact(task).is_none()
 }
 
 /// Removes those of the `unlisted` names whose file belongs to a task in the catalog. A crash leaves such a name while a

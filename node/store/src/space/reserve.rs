@@ -155,7 +155,7 @@ impl Store {
         self.inner()
             .uploads()
             .retain(|_, at| at.elapsed() < UPLOAD_MEMORY);
-        self.inner().catalog().pack();
+        self.inner().catalog().compact();
         self.inner().enforce_quota();
         if let Some(ttl) = self.inner().config().idle_ttl {
             let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);

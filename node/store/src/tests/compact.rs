@@ -1,15 +1,15 @@
-//! Idle entries are packed, and lose nothing by it.
+//! Idle entries are compact, and lose nothing by it.
 
 use super::audit::{corrupt, stored, task_file};
 use super::*;
 
-/// Commits until whatever can be packed is. Returns the size of the task, if that is packed.
+/// Commits until whatever can be compact is. Returns the size of the task, if that is compact.
 async fn pack(store: &Store) -> Option<usize> {
     store.inner().entry(task(1)).unwrap().end_fresh();
     store.touch(task(1));
     store.flush().await;
     store.flush().await;
-    store.inner().catalog().packed_bytes(task(1))
+    store.inner().catalog().compact_bytes(task(1))
 }
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn a_packed_entry_is_small_and_the_same() {
     let found = |path| store.tasks_at(&format!("https://example.org/{path}")).len();
     assert_eq!(["", "file", "fi", "file/"].map(found), [1, 1, 0, 0]);
     assert!(store.has_all(task(1)) && !store.has_any(task(2)));
-    let bytes = store.inner().catalog().packed_bytes(task(1));
+    let bytes = store.inner().catalog().compact_bytes(task(1));
     assert!(bytes.is_some_and(|bytes| bytes <= 200), "{bytes:?}");
     store.inner().catalog().assert_totals();
     assert_holds(&store, task(1), &meta, 1, &BlockSet::all(16)).await;

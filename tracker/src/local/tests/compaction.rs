@@ -1,4 +1,4 @@
-//! A packed task is small, and behaves as it would have without packing.
+//! A compact task is small, and behaves as it would have without compaction.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ use crate::tracker::Tracker;
 const HOLDER: usize = 0;
 const OTHER: usize = 1;
 
-/// Packs what can be packed on the holder. Returns the size of the task, if that is packed.
-fn pack(cluster: &mut Cluster) -> Option<usize> {
+/// Compacts what can be compacted on the holder. Returns the size of the task, if that is compacted.
+fn compact(cluster: &mut Cluster) -> Option<usize> {
     let (now, node) = (cluster.now, &mut cluster.nodes[HOLDER]);
     for _ in 0..2 {
-        node.tasks.pack(&mut context!(node, now));
+        node.tasks.compact(&mut context!(node, now));
         node.settle(now);
     }
-    let bytes = node.tasks.packed_bytes(&task());
+    let bytes = node.tasks.compact_bytes(&task());
     cluster.settle();
     bytes
 }
@@ -85,43 +85,43 @@ fn facts(cluster: &Cluster) -> String {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn callers_cannot_tell_that_a_task_was_packed(
+    fn callers_cannot_tell_that_a_task_was_compacted(
         lifetime in proptest::option::of(0_u64..30),
         callers in proptest::collection::vec((0_u64..20, 0_u64..40, any::<bool>()), 1..5),
     ) {
         let lifetime = lifetime.map(Duration::from_secs);
-        let (mut plain, mut packed) = (cached(lifetime), cached(lifetime));
+        let (mut plain, mut compacted) = (cached(lifetime), cached(lifetime));
         for (pause, max_age, credentialed) in callers {
-            prop_assert!(pack(&mut packed).is_some());
-            prop_assert_eq!(facts(&plain), facts(&packed));
-            let [one, two] = [&mut plain, &mut packed].map(|cluster| {
+            prop_assert!(compact(&mut compacted).is_some());
+            prop_assert_eq!(facts(&plain), facts(&compacted));
+            let [one, two] = [&mut plain, &mut compacted].map(|cluster| {
                 cluster.pass(Duration::from_secs(pause));
                 call(cluster, Duration::from_secs(max_age), credentialed)
             });
             prop_assert_eq!(one, two);
-            prop_assert_eq!(facts(&plain), facts(&packed));
+            prop_assert_eq!(facts(&plain), facts(&compacted));
         }
     }
 }
 
 #[test]
-fn a_packed_small_file_takes_few_bytes() {
-    let bytes = pack(&mut cached(None)).expect("packed");
+fn a_compact_small_file_takes_few_bytes() {
+    let bytes = compact(&mut cached(None)).expect("compacted");
     assert!(bytes <= 256, "{bytes}");
 }
 
 #[test]
-fn a_packed_file_is_served_until_nobody_wants_it() {
+fn a_compact_file_is_served_until_nobody_wants_it() {
     let mut cluster = cached(None);
-    assert!(pack(&mut cluster).is_some());
+    assert!(compact(&mut cluster).is_some());
     cluster.want(OTHER);
     cluster.pass(Duration::from_millis(100));
-    assert_eq!(pack(&mut cluster), None, "a neighbour wants it");
+    assert_eq!(compact(&mut cluster), None, "a neighbour wants it");
     assert!(cluster.carry_a_block(HOLDER, OTHER));
     assert_eq!(cluster.completions(OTHER), 1);
     leave(&mut cluster, OTHER);
     assert_eq!(cluster.nodes[OTHER].neighbours(&task()), 1);
-    assert!(pack(&mut cluster).is_some());
+    assert!(compact(&mut cluster).is_some());
     assert_eq!(cluster.nodes[OTHER].neighbours(&task()), 0, "it got a Bye");
 }
 
@@ -130,17 +130,17 @@ fn a_task_with_a_caller_stays_open() {
     let mut cluster = cached(None);
     cluster.want(HOLDER);
     cluster.pass(Duration::from_secs(3));
-    assert_eq!(pack(&mut cluster), None);
+    assert_eq!(compact(&mut cluster), None);
 }
 
 #[test]
-fn a_packed_file_is_withdrawn_when_it_goes() {
+fn a_compact_file_is_withdrawn_when_it_goes() {
     let mut cluster = Cluster::new(2);
     cluster.file_bytes = 16 << 20;
     cluster.want(HOLDER);
     read_whole(&mut cluster, HOLDER);
     leave(&mut cluster, HOLDER);
-    assert!(pack(&mut cluster).is_some());
+    assert!(compact(&mut cluster).is_some());
     (cluster.sent, cluster.done) = Default::default();
     cluster.nodes[HOLDER].forget(cluster.now, &task());
     cluster.settle();
@@ -150,7 +150,7 @@ fn a_packed_file_is_withdrawn_when_it_goes() {
 }
 
 #[test]
-fn most_of_a_large_cache_is_packed() {
+fn most_of_a_large_cache_is_compacted() {
     let mut cluster = Cluster::new(1);
     let meta = Meta::of(&SourceHead::of_file(4096), [1; 32]).expect("a small file");
     let (now, node) = (cluster.now, &mut cluster.nodes[0]);

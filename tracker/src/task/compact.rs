@@ -1,21 +1,21 @@
-//! The packed form of a task at rest: what a restart would restore, and what the node knows of the source.
+//! The compact form of a task at rest: what a restart would restore, and what the node knows of the source.
 
 use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::Task;
 use super::state::AnnouncementState;
+use crate::compact::Compact;
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::file::meta::Meta;
 use crate::file::version_rule::{Evidence, Knowledge, Moment, Reply};
-use crate::packed::Pack;
 use crate::protocol::message::SignedBatch;
 use crate::protocol::rate_limit::RateLimit;
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct PackedTask {
+pub(crate) struct CompactTask {
     meta: Meta,
     /// Each batch's signer, first block, digests and signature.
     batches: Vec<(PeerId, BlockIndex, Vec<BlockDigest>, Vec<u8>)>,
@@ -34,8 +34,8 @@ pub(crate) struct PackedTask {
 struct Version(Option<VersionId>);
 
 impl Task {
-    /// Ends the session of a task that nobody here or among its neighbours uses, and returns its packed form.
-    pub(crate) fn pack(&mut self, cx: &mut Context<'_>) -> Option<PackedTask> {
+    /// Ends the session of a task that nobody here or among its neighbours uses, and returns its compact form.
+    pub(crate) fn compact(&mut self, cx: &mut Context<'_>) -> Option<CompactTask> {
         let is_unused = self.is_at_rest()
             && self.poll_timeout().is_none()
             && self.session.is_unused()
@@ -48,7 +48,7 @@ impl Task {
         let own = meta.version;
         let short = |version| Version((version != own).then_some(version));
         let newest = self.knowledge.newest();
-        let packed = PackedTask {
+        let compacted = CompactTask {
             meta,
             batches: batches.collect(),
             knowledge: self.knowledge.with_newest(None),
@@ -60,19 +60,19 @@ impl Task {
             last_gain_micros: self.session.last_gain.as_micros(),
         };
         self.leave_session(cx);
-        Some(packed)
+        Some(compacted)
     }
 }
 
-impl Pack for Task {
-    type Packed = PackedTask;
+impl Compact for Task {
+    type Compacted = CompactTask;
     type Shared = ();
 
-    fn unpack(id: TaskId, packed: PackedTask, (): &()) -> Self {
-        let version = packed.meta.version;
+    fn expand(id: TaskId, compacted: CompactTask, (): &()) -> Self {
+        let version = compacted.meta.version;
         let long = |short: Version| short.0.unwrap_or(version);
-        let mut task = Self::new(id, Now::from_micros(packed.last_gain_micros));
-        for (signer, first, digests, signature) in packed.batches {
+        let mut task = Self::new(id, Now::from_micros(compacted.last_gain_micros));
+        for (signer, first, digests, signature) in compacted.batches {
             task.session.enter_own(SignedBatch {
                 version,
                 signer,
@@ -81,19 +81,21 @@ impl Pack for Task {
                 signature,
             });
         }
-        task.session.have = BlockSet::all(packed.meta.layout.blocks().unwrap_or(0));
-        task.session.meta = Some(packed.meta);
-        task.session.limit = packed.limit;
+        task.session.have = BlockSet::all(compacted.meta.layout.blocks().unwrap_or(0));
+        task.session.meta = Some(compacted.meta);
+        task.session.limit = compacted.limit;
         let evidence = |(version, earliest, latest, reply)| Evidence {
             version: long(version),
             earliest,
             latest,
             reply,
         };
-        task.knowledge = packed.knowledge.with_newest(packed.newest.map(evidence));
-        task.authorized_version = packed.authorized.map(long);
-        task.outdated = packed.outdated.map(long);
-        task.announcing = packed.announcing;
+        task.knowledge = compacted
+            .knowledge
+            .with_newest(compacted.newest.map(evidence));
+        task.authorized_version = compacted.authorized.map(long);
+        task.outdated = compacted.outdated.map(long);
+        task.announcing = compacted.announcing;
         task
     }
 }

@@ -1,6 +1,6 @@
-//! A map by task that keeps idle values *packed*: encoded in one small allocation.
+//! A map by task that keeps idle values *compact*: encoded in one small allocation.
 //!
-//! A node may cache a hundred thousand files and use only a few. Any access to a packed value *opens* it again, so only
+//! A node may cache a hundred thousand files and use only a few. Any access to a compact value *opens* it again, so only
 //! code that scans all values has to know the difference. The encoding never leaves the process.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,31 +15,31 @@ use crate::file::ids::TaskId;
 use crate::wire::{decode_body, encode_body};
 
 /// A value with a longer encoding stays open. This is far below the limit of the decoder.
-const MAX_PACKED_BYTES: usize = 256 * 1024;
+const MAX_COMPACT_BYTES: usize = 256 * 1024;
 
 /// A value that has a compact form while it is idle.
-pub trait Pack {
+pub trait Compact {
     /// The compact form.
-    type Packed: Serialize + DeserializeOwned;
+    type Compacted: Serialize + DeserializeOwned;
     /// What all values of a map share.
     type Shared;
 
     /// Rebuilds the value. This must have no side effect, because the result may be dropped at once.
-    fn unpack(task: TaskId, packed: Self::Packed, shared: &Self::Shared) -> Self;
+    fn expand(task: TaskId, compacted: Self::Compacted, shared: &Self::Shared) -> Self;
 }
 
 /// A value as the map holds it.
-pub enum Form<'a, V: Pack> {
+pub enum Form<'a, V: Compact> {
     /// It is open.
     Open(&'a V),
-    /// It is packed.
-    Packed(V::Packed),
+    /// It is compacted.
+    Compacted(V::Compacted),
 }
 
-/// A map whose owner packs idle values with [`PackedMap::sweep`].
-pub struct PackedMap<V: Pack> {
+/// A map whose owner compacts idle values with [`CompactMap::sweep`].
+pub struct CompactMap<V: Compact> {
     slots: BTreeMap<TaskId, Slot<V>>,
-    /// The keys of the open values. The lock lets [`PackedMap::get`] open one through a shared reference.
+    /// The keys of the open values. The lock lets [`CompactMap::get`] open one through a shared reference.
     open: Mutex<BTreeSet<TaskId>>,
     /// The number of values that the last sweep left open.
     left_open: usize,
@@ -49,7 +49,7 @@ pub struct PackedMap<V: Pack> {
 struct Slot<V> {
     open: OnceLock<Box<Open<V>>>,
     /// Valid only while `open` is empty.
-    packed: Box<[u8]>,
+    compacted: Box<[u8]>,
 }
 
 struct Open<V> {
@@ -67,17 +67,17 @@ impl<V> Open<V> {
     }
 }
 
-impl<V: Pack> Slot<V> {
+impl<V: Compact> Slot<V> {
     fn value(&self) -> Option<&V> {
         self.open.get().map(|open| &open.value)
     }
 
-    fn decode(&self) -> V::Packed {
-        decode_body(&self.packed).expect("this process encoded the value")
+    fn decode(&self) -> V::Compacted {
+        decode_body(&self.compacted).expect("this process encoded the value")
     }
 }
 
-impl<V: Pack> PackedMap<V> {
+impl<V: Compact> CompactMap<V> {
     /// Creates an empty map.
     pub const fn new(shared: V::Shared) -> Self {
         Self {
@@ -112,7 +112,7 @@ impl<V: Pack> PackedMap<V> {
         let slot = self.slots.get(task)?;
         let open = slot.open.get_or_init(|| {
             self.open_set().insert(*task);
-            Box::new(Open::new(V::unpack(*task, slot.decode(), &self.shared)))
+            Box::new(Open::new(V::expand(*task, slot.decode(), &self.shared)))
         });
         Some(&open.value)
     }
@@ -121,9 +121,9 @@ impl<V: Pack> PackedMap<V> {
     pub fn get_mut(&mut self, task: &TaskId) -> Option<&mut V> {
         let slot = self.slots.get_mut(task)?;
         if slot.open.get().is_none() {
-            let value = V::unpack(*task, slot.decode(), &self.shared);
+            let value = V::expand(*task, slot.decode(), &self.shared);
             slot.open = Box::new(Open::new(value)).into();
-            slot.packed = Box::default();
+            slot.compacted = Box::default();
             let open = self.open.get_mut();
             open.unwrap_or_else(PoisonError::into_inner).insert(*task);
         }
@@ -140,7 +140,7 @@ impl<V: Pack> PackedMap<V> {
         self.get_mut(&task).expect("the task has a value")
     }
 
-    /// A value, unless it is packed.
+    /// A value, unless it is compacted.
     pub fn get_open(&self, task: &TaskId) -> Option<&V> {
         self.slots.get(task)?.value()
     }
@@ -150,7 +150,7 @@ impl<V: Pack> PackedMap<V> {
         let slot = self.slots.get(task)?;
         Some(match slot.value() {
             Some(value) => look(value),
-            None => look(&V::unpack(*task, slot.decode(), &self.shared)),
+            None => look(&V::expand(*task, slot.decode(), &self.shared)),
         })
     }
 
@@ -158,7 +158,7 @@ impl<V: Pack> PackedMap<V> {
     pub fn insert(&mut self, task: TaskId, value: V) {
         let slot = Slot {
             open: Box::new(Open::new(value)).into(),
-            packed: Box::default(),
+            compacted: Box::default(),
         };
         self.slots.insert(task, slot);
         self.open_set().insert(task);
@@ -170,7 +170,7 @@ impl<V: Pack> PackedMap<V> {
         self.open_set().remove(task);
         Some(match slot.open.take() {
             Some(open) => open.value,
-            None => V::unpack(*task, slot.decode(), &self.shared),
+            None => V::expand(*task, slot.decode(), &self.shared),
         })
     }
 
@@ -184,8 +184,8 @@ impl<V: Pack> PackedMap<V> {
     /// All values in id order. This is much cheaper than a [`Self::peek`] at each.
     pub fn forms(&self) -> impl Iterator<Item = (TaskId, Form<'_, V>)> {
         self.slots.iter().map(|(task, slot)| {
-            let packed = || Form::Packed(slot.decode());
-            (*task, slot.value().map_or_else(packed, Form::Open))
+            let compacted = || Form::Compacted(slot.decode());
+            (*task, slot.value().map_or_else(compacted, Form::Open))
         })
     }
 
@@ -194,10 +194,10 @@ impl<V: Pack> PackedMap<V> {
         self.open_set().iter().copied().collect()
     }
 
-    /// The length of a value's encoding, if it is packed.
-    pub fn packed_bytes(&self, task: &TaskId) -> Option<usize> {
+    /// The length of a value's encoding, if it is compacted.
+    pub fn compact_bytes(&self, task: &TaskId) -> Option<usize> {
         let slot = self.slots.get(task)?;
-        slot.value().is_none().then_some(slot.packed.len())
+        slot.value().is_none().then_some(slot.compacted.len())
     }
 
     /// Whether `period` more values are open than after the last sweep. If many stay open, the period grows, which
@@ -209,8 +209,8 @@ impl<V: Pack> PackedMap<V> {
         open - self.left_open >= period.max(self.left_open / 4)
     }
 
-    /// Offers `pack` each open value that was not changed since the last sweep. It returns `None` for a value in use.
-    pub fn sweep(&mut self, mut pack: impl FnMut(TaskId, &mut V) -> Option<V::Packed>) {
+    /// Offers `compact` each open value that was not changed since the last sweep. It returns `None` for a value in use.
+    pub fn sweep(&mut self, mut compact: impl FnMut(TaskId, &mut V) -> Option<V::Compacted>) {
         let keys = self.open.get_mut().unwrap_or_else(PoisonError::into_inner);
         keys.retain(|task| {
             let Some(slot) = self.slots.get_mut(task) else {
@@ -222,28 +222,28 @@ impl<V: Pack> PackedMap<V> {
             if std::mem::take(&mut open.is_changed) {
                 return true;
             }
-            let bytes = pack(*task, &mut open.value).map(|packed| encode_body(&packed));
-            let Some(bytes) = bytes.filter(|bytes| bytes.len() <= MAX_PACKED_BYTES) else {
+            let bytes = compact(*task, &mut open.value).map(|compacted| encode_body(&compacted));
+            let Some(bytes) = bytes.filter(|bytes| bytes.len() <= MAX_COMPACT_BYTES) else {
                 return true;
             };
             // Copy the bytes to an allocation of their exact size, because shrinking the vector would fragment the
             // heap.
-            (slot.open, slot.packed) = (OnceLock::new(), bytes.as_slice().into());
+            (slot.open, slot.compacted) = (OnceLock::new(), bytes.as_slice().into());
             false
         });
         self.left_open = keys.len();
     }
 }
 
-impl<V: Pack<Shared = ()>> Default for PackedMap<V> {
+impl<V: Compact<Shared = ()>> Default for CompactMap<V> {
     fn default() -> Self {
         Self::new(())
     }
 }
 
-impl<V: Pack> fmt::Debug for PackedMap<V> {
+impl<V: Compact> fmt::Debug for CompactMap<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PackedMap")
+        f.debug_struct("CompactMap")
             .field("len", &self.len())
             .finish_non_exhaustive()
     }
@@ -267,12 +267,12 @@ mod tests {
     /// Can be changed through a shared reference, as the store's entries can.
     struct Number(Cell<u32>);
 
-    impl Pack for Number {
-        type Packed = u32;
+    impl Compact for Number {
+        type Compacted = u32;
         type Shared = ();
 
-        fn unpack(_: TaskId, packed: u32, (): &()) -> Self {
-            Self(packed.into())
+        fn expand(_: TaskId, compacted: u32, (): &()) -> Self {
+            Self(compacted.into())
         }
     }
 
@@ -281,14 +281,14 @@ mod tests {
     }
 
     /// Odd numbers stand for values in use.
-    fn sweep(map: &mut PackedMap<Number>) {
+    fn sweep(map: &mut CompactMap<Number>) {
         map.sweep(|_, number| Some(number.0.get()).filter(|number| number % 2 == 0));
     }
 
     proptest! {
         #[test]
-        fn a_packed_map_matches_a_plain_one(steps in proptest::collection::vec((0_u8..6, 0_u8..5, any::<u32>()), 0..80)) {
-            let (mut map, mut model) = (PackedMap::<Number>::default(), BTreeMap::new());
+        fn a_compact_map_matches_a_plain_one(steps in proptest::collection::vec((0_u8..6, 0_u8..5, any::<u32>()), 0..80)) {
+            let (mut map, mut model) = (CompactMap::<Number>::default(), BTreeMap::new());
             for (step, key, new) in steps {
                 let key = task(key);
                 let replace = |number: &Number| number.0.replace(new);
@@ -315,12 +315,12 @@ mod tests {
 
     #[test]
     fn a_changed_value_outlasts_one_sweep() {
-        let mut map = PackedMap::default();
+        let mut map = CompactMap::default();
         map.get_or_insert_with(task(1), || Number(2.into()));
         assert!(map.is_sweep_due(1));
         sweep(&mut map);
         assert!(map.get_open(&task(1)).is_some() && !map.is_sweep_due(1));
         sweep(&mut map);
-        assert_eq!(map.packed_bytes(&task(1)), Some(1));
+        assert_eq!(map.compact_bytes(&task(1)), Some(1));
     }
 }

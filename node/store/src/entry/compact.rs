@@ -1,4 +1,4 @@
-//! The packed form of a whole file that nothing is using.
+//! The compact form of a whole file that nothing is using.
 //!
 //! Any access opens such a file again, without reading the disk. It keeps its verification, digests and freshness
 //! evidence. A partly cached file stays open.
@@ -10,26 +10,26 @@ use bytes::Bytes;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
-use super::verification::PackedVerification;
+use super::verification::CompactVerification;
 use super::{Entry, Opening, Stage, State, UnwrittenBytes, Verification};
 use crate::record::{Record as _, TaskRecord};
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct PackedEntry {
+pub(crate) struct CompactEntry {
     /// The body of its [`TaskRecord`]. serde would read a `Vec` byte by byte.
     record: Bytes,
     is_part: bool,
     epoch: u32,
     first_batch: u64,
     digests: u32,
-    verification: PackedVerification,
+    verification: CompactVerification,
 }
 
 impl Entry {
-    /// Returns the packed form if the file is whole, closed and in the index, and nobody watches it.
-    pub(crate) fn pack(&self) -> Option<PackedEntry> {
+    /// Returns the compact form if the file is whole, closed and in the index, and nobody watches it.
+    pub(crate) fn compact(&self) -> Option<CompactEntry> {
         let state = self.lock();
-        // Every field is named, because one that is neither packed nor required to be empty would be lost.
+        // Every field is named, because one that is neither compact nor required to be empty would be lost.
         let State {
             meta,
             about,
@@ -75,24 +75,24 @@ impl Entry {
         let record = record.body();
         // The index's format refuses a layout that no release makes, but a peer may have sent one.
         TaskRecord::from_body(TaskRecord::VERSION, &record).ok()?;
-        Some(PackedEntry {
+        Some(CompactEntry {
             record: record.into(),
             is_part: self.is_part(),
             epoch: progress.epoch,
             first_batch: *first_batch,
             digests: *digests,
-            verification: verification.pack(meta.layout.blocks()),
+            verification: verification.compact(meta.layout.blocks()),
         })
     }
 
-    /// The inverse of [`Self::pack`]. `path_of` gives the file of a generation.
-    pub(crate) fn unpack(
+    /// The inverse of [`Self::compact`]. `path_of` gives the file of a generation.
+    pub(crate) fn expand(
         task: TaskId,
-        packed: &PackedEntry,
+        compacted: &CompactEntry,
         path_of: impl FnOnce(u64) -> PathBuf,
         unwritten: Arc<UnwrittenBytes>,
     ) -> Self {
-        let record = TaskRecord::from_body(TaskRecord::VERSION, &packed.record);
+        let record = TaskRecord::from_body(TaskRecord::VERSION, &compacted.record);
         let record = record.expect("this process encoded the record");
         let blocks = record.meta.layout.blocks();
         let place = (record.generation, path_of(record.generation));
@@ -100,17 +100,17 @@ impl Entry {
         entry.opened.send_replace(Opening::Ready);
         entry.progress.change(|progress| {
             progress.written.insert_run(0..blocks.unwrap_or(0));
-            progress.epoch = packed.epoch;
+            progress.epoch = compacted.epoch;
             false
         });
         entry.set_charge(entry.written_bytes());
         entry.set_used_at_ms(record.used_at_ms);
-        entry.set_part(packed.is_part);
+        entry.set_part(compacted.is_part);
         {
             let mut state = entry.lock();
             (state.complete, state.stage, state.fresh) = (record.complete, Stage::Ready, None);
-            (state.first_batch, state.digests) = (packed.first_batch, packed.digests);
-            state.verification = Verification::unpack(&packed.verification, blocks);
+            (state.first_batch, state.digests) = (compacted.first_batch, compacted.digests);
+            state.verification = Verification::expand(&compacted.verification, blocks);
         }
         entry
     }
