@@ -2,19 +2,19 @@
 //!
 //! This module is internal to dfnode and has no stable interface.
 
+mod mesh;
 mod relayed;
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_api::sources::SourceSettings;
 use dfnode_base::descriptor::Descriptor;
-use dfnode_gossip::{Member, PeerId};
+use dfnode_gossip::PeerId;
 pub use dfnode_http::{Incident, Incidents, Occurrences};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
@@ -23,16 +23,16 @@ use dfnode_store::notes::Note;
 pub use dfnode_store::notes::store::JobNote;
 use dfnode_store::notes::store::NoteStore;
 use dfnode_tracker::{BackToSource, Digest, TaskId, VersionId};
-use dfnode_transport::requests;
 use tokio::sync::futures::Notified;
 use url::Url;
 
+pub use self::mesh::{Connected, Mesh};
 pub use crate::callbacks::observer::{Observer, ObserverHandle};
 pub use crate::callbacks::pin_holders::{Holders, OfferedVersion, WantedVersion};
 use crate::driver::Command;
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
-use crate::ops::{self, Call, ClusterRemoval, OpError, Operation, Principal, Removed};
+use crate::ops::{self, ClusterRemoval, OpError, Operation, Principal, Removed};
 pub use crate::packs::{IfFull, PackToRemove, UnpackError, UrlPredicate};
 pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
@@ -442,71 +442,5 @@ impl<'a> Hooks<'a> {
     async fn send(self, command: Command) {
         // This fails only while the node stops.
         let _ = self.0.ops.commands.send(command).await;
-    }
-}
-
-/// The node's way to the other members.
-#[derive(Debug, Clone, Copy)]
-pub struct Mesh<'a>(&'a Handle);
-
-impl Mesh<'_> {
-    /// Replaces what this node says about itself.
-    pub async fn set_card(self, card: Bytes) {
-        Hooks(self.0).send(Command::SetCard(card)).await;
-    }
-
-    /// The live members with their cards, this node first.
-    pub async fn members(self) -> Vec<(Member, Option<Bytes>)> {
-        let members = self.0.ops.ask_driver(Command::Members);
-        members.await.unwrap_or_default()
-    }
-
-    /// Those of these former members that have said goodbye.
-    pub async fn goodbyes(self, peers: Vec<PeerId>) -> Vec<PeerId> {
-        let left = self
-            .0
-            .ops
-            .ask_driver(|reply| Command::Goodbyes(peers, reply));
-        left.await.unwrap_or_default()
-    }
-
-    /// Waits until [`Self::members`] may have changed since the last wait. Only one task may wait.
-    pub async fn members_changed(self) {
-        self.0.ops.news.members.notified().await;
-    }
-
-    /// Gives the log the members' names. `name_of` must not block. Only the first call has an effect.
-    pub fn name_hosts(self, name_of: impl Fn(&PeerId) -> Option<String> + Send + Sync + 'static) {
-        let _ = self.0.ops.news.names.hosts.set(Box::new(name_of));
-    }
-
-    /// Sends a few bytes to a member, in a packet that may be lost.
-    pub async fn send_hint(self, to: PeerId, hint: Bytes) {
-        Hooks(self.0).send(Command::SendHint(to, hint)).await;
-    }
-
-    /// Receives a hint. Any member can forge its sender.
-    pub async fn next_hint(self) -> Option<(PeerId, Bytes)> {
-        self.0.ops.news.waiting_hints.lock().await.recv().await
-    }
-
-    /// Connects to another member. Returns `None` if that fails. The caller limits the time.
-    #[dfnode_base::compiled_once]
-    pub async fn connect(&self, member: &Member) -> Option<Connected> {
-        let transport = self.0.ops.ask_driver(Command::Transport).await.ok()?;
-        let opening = Box::pin(requests::open(&transport, member.peer, &member.addrs));
-        opening.await.ok().map(Connected)
-    }
-}
-
-/// A connection to a member that runs, for one operation.
-#[derive(Debug)]
-pub struct Connected(requests::Opened);
-
-impl Connected {
-    /// Runs the operation. Returns `None` if that fails. The caller limits the time.
-    pub async fn ask<O: Operation>(self, request: O) -> Option<O::Reply> {
-        let reply: Result<_, OpError> = self.0.ask(&Call::of(&request).ok()?).await.ok()?;
-        reply.ok()
     }
 }

@@ -255,8 +255,8 @@ pub(super) struct ParsedResponse {
 
 impl ParsedResponse {
     fn fit(&self, meta: &Meta, range: &Range<u64>, is_conditional: bool) -> VersionMatch {
-        let said = (self.response.status(), self.held, &self.as_sent());
-        fit(meta, range, said, is_conditional)
+        let (status, head) = (self.response.status(), self.as_sent());
+        fit(meta, range, status, self.held, &head, is_conditional)
     }
 
     /// The head to compare with a known version. A weak validator still shows that the file has changed.

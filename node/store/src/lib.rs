@@ -64,7 +64,7 @@ pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 use self::inner::Inner;
 #[doc(hidden)]
 pub use self::lookup::locate::{Located, Location};
-pub use self::lookup::view::{StoreEvent, StoreStats, StoredTask, TaskSummary};
+pub use self::lookup::view::{NewTask, StoreEvent, StoreStats, StoredTask, TaskSummary};
 pub use self::recovery::backlog::StoredTasks;
 use self::recovery::lock::FolderLock;
 pub use self::recovery::reopen::{clear, remove_oldest_file};

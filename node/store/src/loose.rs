@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient::Clock;
-use dfnode_tracker::{Meta, SignedBatch, TaskId};
+use dfnode_tracker::{SignedBatch, TaskId};
 use tracing::debug;
 
 use self::list::LooseFile;
@@ -21,7 +21,7 @@ pub(crate) use self::list::LooseFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::packs::InPack;
-use crate::{About, Pin, PutError, Store, StoreEvent, TaskSummary};
+use crate::{NewTask, Pin, PutError, Store, StoreEvent, TaskSummary};
 
 /// The limit on the memory of the loose files that are not in use. Each counts [`ENTRY_BYTES`] more.
 const MAX_LOOSE_BYTES: u64 = 32 * 1024 * 1024;
@@ -137,10 +137,11 @@ impl Store {
     /// If they do not have the version's length.
     pub fn add_loose(
         &self,
-        (task, meta, about): (TaskId, &Meta, About),
+        NewTask { task, meta, about }: NewTask,
         batch: SignedBatch,
         bytes: Bytes,
     ) -> Result<(), PutError> {
+        let meta = &meta;
         if meta.layout.length() != Some(bytes.len() as u64) {
             return Err(PutError::Length(batch.first));
         }

@@ -137,7 +137,7 @@ pub(super) async fn serve(
     set(answer.headers_mut(), CONTENT_LENGTH, length.to_string());
     if is_head {
         let pinned = place.at(&file.revision, &place.path);
-        answer = Box::pin(xet::offer(shared, site, (&fetch, &pinned, witness), answer)).await?;
+        answer = Box::pin(xet::offer(shared, site, &fetch, &pinned, witness, answer)).await?;
         shared.hubs.announced.insert(key, (file, witness));
     }
     Ok(answer)

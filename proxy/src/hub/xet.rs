@@ -41,7 +41,9 @@ pub(super) fn hide(answer: &mut Response<Body>) {
 pub(super) async fn offer(
     shared: &ProxyContext,
     site: &Site,
-    (fetch, place, witness): (&Fetch, &HubPath, DescribedBy),
+    fetch: &Fetch,
+    place: &HubPath,
+    witness: DescribedBy,
     mut answer: Response<Body>,
 ) -> Result<Response<Body>, Bypass> {
     let is_library = fetch

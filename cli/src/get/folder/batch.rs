@@ -60,6 +60,19 @@ pub(crate) fn is_batch(args: &GetArgs) -> bool {
     has_flag || has_filter || !matches!(&args.urls[..], [url] if !plan::is_folder(args, url))
 }
 
+/// What all rounds of a command have in common.
+#[derive(Clone, Copy)]
+struct Batch<'a> {
+    shared: &'a CommandContext,
+    dfget: &'a DfgetOptions,
+    urls: &'a [Url],
+    /// The time limit of each further listing.
+    limit: Duration,
+    progress: &'a Progress,
+    /// The number of files that are downloaded side by side.
+    at_once: usize,
+}
+
 /// The outcome of all files.
 struct BatchTotals {
     total: Report,
@@ -210,9 +223,15 @@ async fn run(
         .map_or(FILES_AT_ONCE, |count| count.get().into());
     let beginning = Box::pin(progress_report::begin(shared, &mut plan));
     shared.stop.run_until_cancelled(beginning).await;
-    let rounds = (&mut plan, &mut rest);
-    let downloading =
-        tally.download_rounds(shared, rounds, (dfget, urls, limit), (&*progress, at_once));
+    let batch = Batch {
+        shared,
+        dfget,
+        urls,
+        limit,
+        progress,
+        at_once,
+    };
+    let downloading = tally.download_rounds(batch, &mut plan, &mut rest);
     tokio::select! {
         biased;
         downloaded = Box::pin(downloading) => downloaded?,
@@ -324,14 +343,14 @@ impl BatchTotals {
         Ok(())
     }
 
-    /// Downloads the files of `plan`, and lists each further round of its folder meanwhile, within the `limit`.
+    /// Downloads the files of `plan`, and lists each further round of its folder meanwhile.
     async fn download_rounds(
         &mut self,
-        shared: &CommandContext,
-        (plan, rest): (&mut Plan, &mut Option<RemainingPages<'_>>),
-        (dfget, urls, limit): (&DfgetOptions, &[Url], Duration),
-        (progress, at_once): (&Progress, usize),
+        batch: Batch<'_>,
+        plan: &mut Plan,
+        rest: &mut Option<RemainingPages<'_>>,
     ) -> Result<(), Failure> {
+        let Batch { shared, urls, .. } = batch;
         let mut tidied = BTreeSet::new();
         loop {
             let tidying = shared
@@ -346,20 +365,20 @@ impl BatchTotals {
             }
             let lengths = plan.items.values().map(|item| item.entry.length);
             let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();
-            progress.show_total(total.filter(|_| is_last));
+            batch.progress.show_total(total.filter(|_| is_last));
             let listing = async {
                 Ok::<_, Failure>(match &mut *rest {
-                    Some(rest) => Box::pin(rest.next(shared, plan, limit)).await,
+                    Some(rest) => Box::pin(rest.next(shared, plan, batch.limit)).await,
                     None => Ok(None),
                 })
             };
-            let downloading = self.download(shared, plan, dfget, (progress, at_once));
+            let downloading = self.download(batch, plan);
             let ((), next) = futures::future::try_join(downloading, listing).await?;
             match next {
                 Ok(None) => {
                     // A pattern may match only on the last page.
                     if rest.is_some() {
-                        print::warnings(dfget.selection.warnings());
+                        print::warnings(batch.dfget.selection.warnings());
                     }
                     return Ok(());
                 }
@@ -380,13 +399,13 @@ impl BatchTotals {
         }
     }
 
-    async fn download(
-        &mut self,
-        shared: &CommandContext,
-        plan: &Plan,
-        dfget: &DfgetOptions,
-        (progress, at_once): (&Progress, usize),
-    ) -> Result<(), Failure> {
+    async fn download(&mut self, batch: Batch<'_>, plan: &Plan) -> Result<(), Failure> {
+        let Batch {
+            shared,
+            progress,
+            at_once,
+            ..
+        } = batch;
         // A pack's reader would not keep to a lower number.
         let mut feed = FileQueue::new(shared, plan, at_once >= FILES_AT_ONCE);
         let mut running = FuturesUnordered::new();
@@ -395,13 +414,13 @@ impl BatchTotals {
             let next = std::future::poll_fn(|cx| {
                 feed.advance(cx);
                 while running.len() < at_once
-                    && let Some((path, item, slice)) = feed.next(cx)
+                    && let Some(file) = feed.next(cx)
                 {
                     running.push(fetch(
                         shared,
-                        (plan, dfget.keeps_files),
-                        path,
-                        (item, slice),
+                        plan,
+                        file,
+                        batch.dfget.keeps_files,
                         progress.part(),
                     ));
                 }

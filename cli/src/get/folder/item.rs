@@ -21,7 +21,7 @@ use crate::get::context::CommandContext;
 use crate::get::output::change_check::ChangeCheck;
 use crate::get::output::hold;
 use crate::get::output::up_to_date::{ExpectedContent, OutputPaths, has_links};
-use crate::get::packs::slice::PackSlice;
+use crate::get::packs::ReadyFile;
 use crate::get::progress::Progress;
 use crate::get::report::Report;
 use crate::get::request::preparer::is_hub_branch;
@@ -49,11 +49,13 @@ struct ListedItem<'a> {
 /// Downloads one file, unless it is there already. If the user `keeps_files`, an existing one is a failure.
 pub(in crate::get) async fn fetch<'a>(
     shared: &CommandContext,
-    (plan, keeps_files): (&Plan, bool),
-    path: &'a Path,
-    (item, slice): (&Item, Option<PackSlice>),
+    plan: &Plan,
+    file: ReadyFile<'a>,
+    keeps_files: bool,
     progress: Progress,
 ) -> (&'a Path, Report, Result<Exit, Failure>) {
+    let (path, item, slice) = file;
+    let path = path.as_path();
     let (listed, request) = ListedItem::new(plan, item);
     let mut session = Session::new(shared, plan.bound(item, request), path, progress);
     session.listed_digest = item.entry.tag.clone().filter(|_| item.is_pinned);

@@ -32,8 +32,14 @@ pub(crate) struct ClusterReply {
     pub(crate) summary: Summary,
 }
 
-/// A question, the only hosts that it goes to, and whether its asker has a role.
-pub(super) type Key = (Question, Option<Vec<PeerId>>, bool);
+/// What decides whether two askers can share a reply.
+#[derive(Clone, PartialEq)]
+pub(super) struct Key {
+    pub(super) question: Question,
+    /// The only hosts that it goes to.
+    pub(super) only: Option<Vec<PeerId>>,
+    pub(super) has_role: bool,
+}
 
 type Reply = Arc<OnceCell<ClusterReply>>;
 

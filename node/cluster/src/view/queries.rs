@@ -56,10 +56,14 @@ impl Asker {
         time: Duration,
     ) -> ClusterReply {
         let (recent, refresh) = (&self.view.recent, self.refresh());
-        let key = (question, only, self.actor.key().is_some());
-        let is_local = key.1.as_deref() == Some(&[self.view.cx.node.peer()]);
+        let key = Key {
+            question,
+            only,
+            has_role: self.actor.key().is_some(),
+        };
+        let is_local = key.only.as_deref() == Some(&[self.view.cx.node.peer()]);
         let gather = async {
-            let is_anonymous = self.actor.is_remote() && !key.2;
+            let is_anonymous = self.actor.is_remote() && !key.has_role;
             if is_anonymous && is_local {
                 let _permit = recent.anonymous_here.acquire().await;
                 Box::pin(self.gather(&key, time)).await
@@ -96,7 +100,12 @@ impl Asker {
         })
     }
 
-    async fn gather(&self, (question, only, has_role): &Key, time: Duration) -> ClusterReply {
+    async fn gather(&self, key: &Key, time: Duration) -> ClusterReply {
+        let Key {
+            question,
+            only,
+            has_role,
+        } = key;
         let (view, began, unix_ms) = (&self.view, Instant::now(), unix_millis());
         let is_wanted = |peer: &PeerId| only.as_ref().is_none_or(|only| only.contains(peer));
         let mut summary = Summary::default();

@@ -25,7 +25,9 @@ pub(crate) enum VersionMatch {
 pub(crate) fn fit(
     meta: &Meta,
     range: &Range<u64>,
-    (status, bytes, head): (StatusCode, Held, &SourceHead),
+    status: StatusCode,
+    bytes: Held,
+    head: &SourceHead,
     is_conditional: bool,
 ) -> VersionMatch {
     // An older release leaves the weak tag out of the version that it names.

@@ -31,6 +31,17 @@ use crate::driver::tasks::{Tasks, part_of, wanted};
 /// Maximum number of concurrent callers across all tasks.
 const MAX_CALLERS: usize = 4096;
 
+/// Where a request has led.
+#[derive(Clone, Copy)]
+struct Route {
+    /// The caller in the task that serves it.
+    caller: CallerId,
+    /// The task of its URL.
+    asked_for: TaskId,
+    /// The earlier version that it gets in the place of that task's.
+    earlier: Option<VersionId>,
+}
+
 impl Callers {
     /// Validates a caller's request and starts the download.
     pub(in crate::driver) fn handle_get(
@@ -143,7 +154,11 @@ impl Callers {
         }
         let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
         machines.access.enter(caller, applicant, owner);
-        let place = (caller, asked_for, earlier);
+        let place = Route {
+            caller,
+            asked_for,
+            earlier,
+        };
         let session = self.join(now, machines, tasks, place, credential, job);
         Stage::Cached(Box::new(session))
     }
@@ -154,10 +169,15 @@ impl Callers {
         now: Now,
         machines: &mut Machines,
         tasks: &mut Tasks,
-        (caller, asked_for, earlier): (CallerId, TaskId, Option<VersionId>),
+        route: Route,
         credential: Credential,
         job: DownloadJob,
     ) -> Session {
+        let Route {
+            caller,
+            asked_for,
+            earlier,
+        } = route;
         let (task, request) = (caller.task, &job.request);
         debug!(url = %Redacted(&request.url), task = %task.short(), "download begins");
         let reader = self.context.store.reader(task);

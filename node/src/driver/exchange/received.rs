@@ -13,7 +13,7 @@ use tracing::debug;
 
 use super::deltas::{Plan, count_fallback};
 use super::{Exchange, Report};
-use crate::driver::tasks::Tasks;
+use crate::driver::tasks::{ArrivedBlock, Tasks};
 
 /// Interval at which a block that waits for the disk is reported to the tracker as still in transit.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
@@ -162,7 +162,14 @@ impl Exchange {
                 let good = Verdict::Good(version);
                 let signed = tracker.digest(&task, block);
                 let digest = signed.unwrap_or_else(|| BlockDigest::of(&bytes));
-                tasks.store_block(now, tracker, good, (task, block, digest), Some(from), bytes);
+                let arrived = ArrivedBlock {
+                    task,
+                    block,
+                    digest,
+                    sender: Some(from),
+                    bytes,
+                };
+                tasks.store_block(now, tracker, good, arrived);
             }
             return;
         }
@@ -189,14 +196,14 @@ impl Exchange {
             }
             self.peers.received(from, body.len() as u64);
         }
-        tasks.store_block(
-            now,
-            tracker,
-            verdict,
-            (task, block, digest),
-            Some(from),
-            body,
-        );
+        let arrived = ArrivedBlock {
+            task,
+            block,
+            digest,
+            sender: Some(from),
+            bytes: body,
+        };
+        tasks.store_block(now, tracker, verdict, arrived);
     }
 }
 

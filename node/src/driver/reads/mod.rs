@@ -37,7 +37,7 @@ use self::unanswered::UnansweredRead;
 use self::validation::SharedCheck;
 pub(super) use self::validation::ask;
 use super::context::Machines;
-use super::tasks::{Tasks, part_of};
+use super::tasks::{ArrivedBlock, Tasks, part_of};
 use crate::host_local;
 use crate::traces::Flow;
 
@@ -477,14 +477,14 @@ impl Reads {
         let verdict = machines
             .tracker
             .handle_source_block(now, &key.task, key.lease, block, digest);
-        tasks.store_block(
-            now,
-            &mut machines.tracker,
-            verdict,
-            (key.task, block, digest),
-            None,
+        let arrived = ArrivedBlock {
+            task: key.task,
+            block,
+            digest,
+            sender: None,
             bytes,
-        );
+        };
+        tasks.store_block(now, &mut machines.tracker, verdict, arrived);
         drop(permit);
     }
 

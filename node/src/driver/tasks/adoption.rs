@@ -5,8 +5,8 @@ use dfnode_api::get::Fetch;
 use dfnode_api::names::TaskUrl;
 use dfnode_gossip::Now;
 use dfnode_source::authority;
-use dfnode_store::About;
 use dfnode_store::outside::Refusal;
+use dfnode_store::{About, NewTask};
 use dfnode_tracker::Meta;
 
 use super::Tasks;
@@ -40,7 +40,7 @@ impl Tasks {
                 let about = about(&request, uid, &meta);
                 self.remove(now, machines, task);
                 let sign = |bytes: &[u8]| context.identity.sign(bytes);
-                store.add_output((task, meta, about), file, context.me, sign)?
+                store.add_output(NewTask { task, meta, about }, file, context.me, sign)?
             }
             Proof::Earlier(file) => {
                 let stored = store.adopt(task, file)?;

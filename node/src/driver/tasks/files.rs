@@ -20,6 +20,16 @@ use super::{Context, EarlyBlocks, ReadableVersion, Report, ReservedFile, Tasks, 
 use crate::driver::context::Machines;
 use crate::traces::Flow;
 
+/// A block that was received and hashed.
+pub(in crate::driver) struct ArrivedBlock {
+    pub(in crate::driver) task: TaskId,
+    pub(in crate::driver) block: BlockIndex,
+    pub(in crate::driver) digest: BlockDigest,
+    /// `None` for the source.
+    pub(in crate::driver) sender: Option<PeerId>,
+    pub(in crate::driver) bytes: Bytes,
+}
+
 /// What has changed after the tracker reported a task's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::driver) enum VersionChange {
@@ -258,16 +268,21 @@ impl Tasks {
         }
     }
 
-    /// Stores a good block, which makes it available to callers and peers. `sender` is `None` for the source.
+    /// Stores a good block, which makes it available to callers and peers.
     pub(in crate::driver) fn store_block(
         &mut self,
         now: Now,
         tracker: &mut LocalTracker,
         verdict: Verdict,
-        (task, block, digest): (TaskId, BlockIndex, BlockDigest),
-        sender: Option<PeerId>,
-        bytes: Bytes,
+        arrived: ArrivedBlock,
     ) {
+        let ArrivedBlock {
+            task,
+            block,
+            digest,
+            sender,
+            bytes,
+        } = arrived;
         let Verdict::Good(version) = verdict else {
             self.context.stats.blocks_dropped.add(1);
             return;

@@ -1,7 +1,7 @@
 //! Enters a file that was read from a pack as a task of its own.
 
 use dfnode_gossip::Now;
-use dfnode_store::{StoredTask, version_id};
+use dfnode_store::{NewTask, StoredTask, version_id};
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 
 use super::Tasks;
@@ -63,7 +63,11 @@ impl Tasks {
             digests,
             signature: context.identity.sign(&signed).to_vec(),
         };
-        let named = (task, &meta, about.clone());
+        let named = NewTask {
+            task,
+            meta: meta.clone(),
+            about: about.clone(),
+        };
         store.add_loose(named, batch.clone(), bytes).ok()?;
         self.forget(now, machines, task);
         let stored = StoredTask {

@@ -39,7 +39,7 @@ use self::delta_bases::HubFiles;
 pub(crate) use self::earlier_versions::previous_id;
 pub(super) use self::early_blocks::EarlyBlocks;
 use self::entry::{Entry, FileState};
-pub(super) use self::files::VersionChange;
+pub(super) use self::files::{ArrivedBlock, VersionChange};
 pub(super) use self::state::{ReadableVersion, TaskState};
 use self::superseded::Superseded;
 use super::context::Machines;

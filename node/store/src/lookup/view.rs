@@ -4,6 +4,17 @@ use dfnode_tracker::{BlockSet, Meta, SignedBatch, TaskId};
 
 use crate::{About, WriteFailure};
 
+/// A task that enters the store whole, without a download.
+#[derive(Debug)]
+pub struct NewTask {
+    /// The task's id.
+    pub task: TaskId,
+    /// Its version.
+    pub meta: Meta,
+    /// Where it came from.
+    pub about: About,
+}
+
 /// A task as it was found on disk.
 #[derive(Debug, Clone)]
 pub struct StoredTask {

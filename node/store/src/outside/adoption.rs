@@ -18,7 +18,7 @@ use crate::blocks::files::read_range;
 use crate::entry::{Entry, FileFingerprint, OutsideMode};
 use crate::inner::Inner;
 use crate::whole_digest::Algorithm;
-use crate::{About, Store, StoredTask};
+use crate::{NewTask, Store, StoredTask};
 
 /// Bytes that are compared in one turn of a blocking thread.
 const SLICE_BYTES: u32 = 8 * 1024 * 1024;
@@ -227,7 +227,7 @@ impl Store {
     /// See [`Refusal`].
     pub fn add_output(
         &self,
-        (task, meta, about): (TaskId, Meta, About),
+        NewTask { task, meta, about }: NewTask,
         DigestedFile(file): DigestedFile,
         signer: dfnode_gossip::PeerId,
         sign: impl Fn(&[u8]) -> [u8; 64],

@@ -40,7 +40,11 @@ async fn only_a_strong_digest_admits_a_file() {
     );
     let right = Digest::Blake3(blake3::hash(&scene.whole()).into());
     let (whole, signer) = (verify(right).await.unwrap(), PeerId::from_bytes([7; 32]));
-    let version = (task(1), scene.meta.clone(), About::default());
+    let version = NewTask {
+        task: task(1),
+        meta: scene.meta.clone(),
+        about: About::default(),
+    };
     let stored = scene.store.add_output(version, whole, signer, |_| [2; 64]);
     assert!(stored.unwrap().complete);
     assert_eq!(scene.store.stats().used_bytes, 0);
