@@ -23,8 +23,8 @@ pub trait Tracker {
     /// Tells which block of which piece to pull next, and from which peer.
     ///
     /// It is the block that the tracker would request if that peer offered an upload now. The answer reserves nothing and
-    /// sends nothing, so a driver need not ask: the tracker makes its requests itself. `None` means that no neighbour has a
-    /// wanted block, and is all that the default says.
+    /// sends nothing, so a driver need not ask: the tracker makes its requests itself. `None` means that no neighbour would
+    /// be asked now, and is all that the default says.
     fn pull_piece(&mut self, now: Now, task: &TaskId) -> Option<PiecePull> {
         let _ = (now, task);
         None

@@ -1,4 +1,4 @@
-//! Packets with a forged sender, which any holder of the cluster key can seal.
+//! Packets with a forged sender, which any holder of the cluster key can seal, and malformed messages on a link.
 
 use std::time::Duration;
 
@@ -74,4 +74,29 @@ async fn forge(cluster: &Cluster) {
         }
     }
     assert!(victim.peers().await.iter().all(|peer| !peer.isolated));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn malformed_messages_on_three_links_isolate_their_sender() {
+    let cluster = Cluster::start(1).await;
+    let (node, config) = (cluster.node(0), cluster.config(0));
+    let data = tempfile::tempdir().unwrap();
+    let (sender, _incoming) = Transport::bind(TransportConfig {
+        listen: "127.0.0.1:0".parse().unwrap(),
+        identity: Identity::load_or_create(data.path()).unwrap(),
+        keys: config.keys,
+        allow: None,
+        advertise: Vec::new(),
+    })
+    .await
+    .unwrap();
+    let to = node.status().await.listen.unwrap();
+    let is_isolated = async || node.peers().await.iter().any(|peer| peer.isolated);
+    for _ in 0..3 {
+        assert!(!is_isolated().await);
+        let link = sender.connect(&[to], None).await.unwrap();
+        link.try_send(vec![0xff; 40].into()).unwrap();
+        eventually("the link is closed", async || link.is_closed()).await;
+    }
+    eventually("the sender is isolated", is_isolated).await;
 }

@@ -1,8 +1,8 @@
 //! Outlier detection: the peers whose transfers keep failing, although they answer messages and tell no lie.
 //!
 //! A session learns by itself that a neighbour stalls, but every further download would pay a timeout to learn it again.
-//! So the host counts for all its tasks. An outlier is asked only for what no other neighbour has, and one block from it
-//! clears its count. Nobody else is told, because the fault may lie on the path between the two hosts.
+//! So the host counts for all its tasks. An outlier is asked only if it has blocks that no other neighbour has, or if the
+//! download stands still. One block from it clears its count. Nobody else is told, because the fault may lie on the path between the two hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use dfnode_gossip::{Now, PeerId};
 const MAX_FAILURES: u8 = 3;
 /// How long it stays one after its last failure.
 pub(crate) const EJECTION_TIME: Duration = Duration::from_secs(30);
+/// A failure after a longer pause is the first again.
+const MEMORY: Duration = Duration::from_mins(10);
 /// The limit on the peers that have a count. The one whose failure is oldest gives way.
 const MAX_PEERS: usize = 1024;
 
@@ -28,7 +30,7 @@ struct Failures {
 impl Outliers {
     /// Counts a request that was made at `asked` and has timed out. Those that were under way together count as one.
     pub(crate) fn note_failure(&mut self, now: Now, peer: PeerId, asked: Now) {
-        if let Some(failures) = self.0.get_mut(&peer) {
+        if let Some(failures) = self.0.get_mut(&peer).filter(|it| now < it.last + MEMORY) {
             if asked >= failures.last {
                 (failures.count, failures.last) = (failures.count.saturating_add(1), now);
             }
@@ -74,7 +76,11 @@ mod tests {
         assert!(!outliers.contains(at(2), &peer));
         outliers.note_failure(at(3), peer, at(2));
         assert!(outliers.contains(at(32), &peer) && !outliers.contains(at(33), &peer));
+        outliers.note_failure(at(700), peer, at(699));
+        assert!(!outliers.contains(at(700), &peer));
+        outliers.note_failure(at(701), peer, at(700));
         outliers.forget(&peer);
-        assert!(!outliers.contains(at(3), &peer));
+        outliers.note_failure(at(702), peer, at(701));
+        assert!(!outliers.contains(at(702), &peer));
     }
 }

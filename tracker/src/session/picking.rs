@@ -8,7 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::concurrency::MANY_PARTNERS;
 use super::counts::RARE;
 use super::neighbour::Neighbour;
-use super::{Session, front_due};
+use super::{QUIET, Session, front_due};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::BlockIndex;
@@ -83,19 +83,28 @@ impl Session {
             && !self.avoids(cx, holder)
     }
 
-    /// Whether `holder` is an [outlier](crate::peers::outliers), and a neighbour that is no farther away has wanted blocks too.
+    /// Whether `holder` is an [outlier](crate::peers::outliers) that the download can do without: blocks keep arriving,
+    /// and sound neighbours that are no farther away have all that it could give.
     fn avoids(&self, cx: &Context<'_>, holder: &PeerId) -> bool {
-        cx.outliers.contains(cx.now, holder)
-            && self.peers.iter().any(|(id, other)| {
-                let mut wanted = other
-                    .have
-                    .iter_matching([self.ledger.known()], self.not_to_ask(id));
-                other.is_partner()
-                    && !other.has_stalled
-                    && (!other.far || self.is_far(holder))
-                    && !cx.outliers.contains(cx.now, id)
-                    && wanted.next().is_some()
-            })
+        let outlier = self.peers.get(holder);
+        let Some(outlier) = outlier.filter(|_| cx.outliers.contains(cx.now, holder)) else {
+            return false;
+        };
+        if cx.now.saturating_since(self.last_gain) >= QUIET {
+            return false;
+        }
+        let mut elsewhere = BlockSet::new();
+        for (id, other) in &self.peers {
+            let is_sound =
+                other.is_partner() && !other.has_stalled && !cx.outliers.contains(cx.now, id);
+            if is_sound && (!other.far || outlier.far) {
+                elsewhere.unite(&other.have);
+            }
+        }
+        let mut wanted = outlier
+            .have
+            .iter_matching([self.ledger.known()], self.not_to_ask(holder));
+        wanted.all(|block| elsewhere.contains(block))
     }
 
     /// The most useful block that `from` has.

@@ -68,7 +68,7 @@ impl Links {
     }
 
     /// Like [`Self::get`], but skips a link whose closing has not been reported yet.
-    fn open(&self, peer: &PeerId) -> Option<&Link> {
+    pub(super) fn open(&self, peer: &PeerId) -> Option<&Link> {
         self.get(peer).filter(|link| !link.is_closed())
     }
 

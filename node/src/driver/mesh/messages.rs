@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
-use dfnode_tracker::{BlameReason, LocalTracker, Tracker, wire};
+use dfnode_tracker::{BlameReason, LocalTracker, Tracker as _, wire};
 use dfnode_transport::{Close, PacketKind};
 use tracing::{debug, trace};
 
@@ -71,29 +71,24 @@ impl Mesh {
             Ok(Some(message)) => {
                 trace!(peer = %from.short(), ?message, "message");
                 if let Err(violation) = tracker.handle_message(now, from, message) {
-                    self.close_for_violation(now, tracker, from, &violation);
+                    // The sender may be honest, and have been told another length of the file than this node.
+                    self.note_violation(from, &violation);
+                    self.context.transport.close(&from, Close::Violation);
                 }
             }
             Ok(None) => match wire::decode_file_message(bytes) {
                 Ok(Some(message)) => tracker.handle_file_message(now, from, message),
                 Ok(None) | Err(_) => handle_other_kind(now, tracker, from, bytes, true),
             },
-            Err(error) => self.close_for_violation(now, tracker, from, &error),
-        }
-    }
-
-    /// Closes the link on which `peer` has broken the protocol. If it does so again and again, the tracker isolates it.
-    fn close_for_violation(
-        &mut self,
-        now: Now,
-        tracker: &mut impl Tracker,
-        peer: PeerId,
-        violation: &dyn std::fmt::Display,
-    ) {
-        self.note_violation(peer, violation);
-        self.context.transport.close(&peer, Close::Violation);
-        if self.violations.add(now, peer) {
-            tracker.report_error(now, peer, BlameReason::Violation);
+            Err(error) => {
+                self.note_violation(from, &error);
+                // The messages that a closed link has left in the queue do not count again.
+                let is_first = self.links.open(&from).is_some();
+                self.context.transport.close(&from, Close::Violation);
+                if is_first && self.violations.add(now, from) {
+                    tracker.report_error(now, from, BlameReason::Violation);
+                }
+            }
         }
     }
 

@@ -53,7 +53,11 @@ impl Scene {
             cluster.pass(Duration::from_millis(50));
             cluster.carry_oldest(self.sound, self.taker);
         }
-        let sent = cluster.sent.iter();
+        self.requests_so_far()
+    }
+
+    fn requests_so_far(&self) -> usize {
+        let sent = self.cluster.sent.iter();
         sent.filter(|(_, _, to, message)| *to == self.broken && matches!(message, Message::Want(_)))
             .count()
     }
@@ -75,4 +79,12 @@ fn the_only_holder_is_asked_all_the_same() {
     scene.cluster.dead.insert(scene.sound);
     scene.cluster.down(scene.sound);
     assert!(scene.requests_of_a_download() > 0);
+}
+
+#[test]
+fn a_download_that_stands_still_asks_it_again() {
+    let mut scene = Scene::new();
+    assert_eq!(scene.requests_of_a_download(), 0);
+    scene.cluster.pass(Duration::from_secs(3));
+    assert!(scene.requests_so_far() > 0);
 }
