@@ -1,17 +1,17 @@
 //! The HTTP(S) proxy that container engines pull through, with image names unchanged.
 //!
 //! The proxy uses [`dfnode_node`]'s handle, like the command line. It relays requests unchanged, streaming both ways,
-//! except for GETs of blobs, manifests, URLs that match a rule, and what [`Tools`] names. For those, the upstream first authorizes the client using
-//! the client's own headers. The node then streams verified bytes in order while it downloads. If the node fails, the
-//! upstream continues the same response.
+//! except for GETs of blobs, manifests, URLs that match a rule, and what [`Tools`] names. For those, the upstream first
+//! authorizes the client using the client's own headers. The node then streams verified bytes in order while it
+//! downloads. If the node fails, the upstream continues the same response.
 //!
 //! - [`Proxy`] listens. `accept` dispatches CONNECT, absolute URLs and mirror paths, and routes each request.
 //! - `intercept` decides which TLS connections are intercepted, and issues their certificates.
 //! - `serve` has a handler for each kind of request, and fails over from the node to the upstream.
 //! - `hub` and `s3` serve the clients of model hubs and stores. `tools` says which servers those are, and what a package is.
-//! - `shared` is the context that all handlers use. It asks upstreams and registries through `dfnode-content`.
+//! - `context` is the context that all handlers use. It asks upstreams and registries through `dfnode-content`.
 //! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
-//! - `missing_steps` keeps that list true while the operator installs the certificate authority and restarts the engines.
+//! - `setup_warnings` keeps that list true while the operator installs the certificate authority and restarts the engines.
 //! - `usage` counts the bytes of each local user, for `dfnode exec`.
 //! - `drain` finds a moment at which the proxy can close without breaking a download.
 

@@ -62,7 +62,7 @@ fn a_sampled_membership_changes_little() {
         full.p99,
         sampled.p99
     );
-    // A host that knows fewer members takes its circle to be wider, and greets more neighbours.
+    // A host that knows fewer members takes its preferred set to be wider, and greets more neighbours.
     assert!(
         differ(full.control_percent, sampled.control_percent) < 0.1,
         "{} % and {} %",

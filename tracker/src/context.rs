@@ -130,7 +130,7 @@ impl Context<'_> {
         self.view.coordinators(task, |peer| self.is_isolated(peer))
     }
 
-    /// Whether `peer` has a link or is in this host's [circle](crate::peers::preferred), so that other tasks share the link's cost.
+    /// Whether `peer` has a link or is in this host's [preferred set](crate::peers::preferred), so that other tasks share the link's cost.
     pub(crate) fn is_familiar(&self, peer: &PeerId) -> bool {
         self.links.contains_key(peer) || self.view.are_close(&self.view.me(), peer)
     }

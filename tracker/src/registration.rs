@@ -1,7 +1,7 @@
 //! The client side of coordination: finding a task's coordinator, staying registered, and falling back to acting alone.
 //!
 //! A request is repeated only if the coordinator has [caught up](PeerStatus) without answering it. While that is only behind,
-//! the registrant waits and sends nothing. All periods here are [stretched](TimeoutMultiplier).
+//! the registrant waits and sends nothing. All periods here are [multiplied](TimeoutMultiplier).
 
 use std::time::Duration;
 

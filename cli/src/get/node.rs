@@ -106,7 +106,7 @@ impl NodeRequest for Fetch {
     }
 }
 
-/// Makes requests of operations that have a `request`.
+/// Implements [`NodeRequest`] for operations that have a `request`.
 macro_rules! node_requests {
     ($($operation:ty),*) => {$(
         impl NodeRequest for $operation {

@@ -7,7 +7,6 @@
 //! its answers. `lock` lets one command at a time write.
 
 mod basics;
-pub(super) mod change_check;
 mod copy;
 pub(super) mod default_name;
 mod draft;
@@ -20,6 +19,7 @@ mod strays;
 mod stream;
 pub(super) mod symlinks;
 pub(super) mod up_to_date;
+pub(super) mod up_to_date_check;
 mod writeback;
 
 use std::fs::{self, File};

@@ -1,9 +1,9 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
 mod checks;
+mod metadata_files;
 mod packed;
 mod resume;
-mod small_files;
 mod write_lock;
 
 use std::fs::File;
@@ -26,7 +26,7 @@ use url::Url;
 use super::checksums::location::ChecksumLocation;
 use super::context::CommandContext;
 use super::node::{ActiveDownload, DownloadError};
-use super::output::change_check::ChangeCheck;
+use super::output::up_to_date_check::UpToDateCheck;
 use super::output::{Lock, Output, OutputError, hold, is_draft_lost};
 use super::packs::slice::PackSlice;
 use super::progress::Progress;
@@ -51,7 +51,7 @@ pub(super) struct Session<'a> {
     pub(super) checksum: Option<Checksum>,
     /// The digest that a hub lists, in hexadecimal.
     pub(super) listed_digest: Option<String>,
-    pub(super) keep: Option<ChangeCheck>,
+    pub(super) keep: Option<UpToDateCheck>,
     /// The content, if it has come in a pack.
     pub(super) slice: Option<PackSlice>,
     output: Option<Output>,
@@ -315,7 +315,7 @@ impl<'a> Session<'a> {
                     file = self.own_checksum().is_some().then(|| started.file.clone());
                     self.note_cluster().await;
                     self.check_range(started.length).map_err(Attempt::Failed)?;
-                    let stamp = self.keep.as_ref().and_then(ChangeCheck::stamp_to_put);
+                    let stamp = self.keep.as_ref().and_then(UpToDateCheck::stamp_to_put);
                     let start = move |output: &mut Output| {
                         output.stamp = stamp;
                         output.start(&started)

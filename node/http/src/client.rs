@@ -24,7 +24,6 @@ use self::health_probe::{TO_REGISTRY, question_for};
 use super::classify::is_throttled;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
 use super::dial::{CONNECT_LIMIT, DialError, Dialed, Dialer, Forwarding};
-use super::health::says_down;
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
 use super::refusals::{self, LoginAttempt};
@@ -36,6 +35,7 @@ use crate::dial::socket::AckDeadline;
 use crate::dial::stream::Stream;
 use crate::tls::client_certificate::CertificateRequest;
 use crate::tls::legacy;
+use crate::upstream_health::says_down;
 
 /// Maximum size of a response head, and of a single read.
 const MAX_HEAD_BYTES: usize = 256 * 1024;

@@ -12,11 +12,11 @@
 //! - [`RefusalListener`] hears of every response that may refuse a credential.
 //! - `health` records which upstreams are down, and tells them from slow ones.
 //! - `host_dns` asks the host's name servers while the DNS of a Kubernetes cluster is down.
-//! - `socket` detects requests that TCP never acknowledges.
-//! - `budgeted` limits each read to the response's share of memory.
-//! - `reads_on` saves a response that came before the end of its request.
-//! - `trust` verifies server certificates; `engine_certificates` adds those that container engines trust per registry.
-//! - `old_tls` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
+//! - `dial::socket` detects requests that TCP never acknowledges.
+//! - `buffer_budget` limits each read to the response's share of memory.
+//! - `dial::half_closed` saves a response that came before the end of its request.
+//! - `tls::trust` verifies server certificates; `tls::engine_certificates` adds those that container engines trust per registry.
+//! - `tls::legacy` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
@@ -29,7 +29,6 @@ mod cookies;
 mod dial;
 mod drain;
 mod expiring_map;
-mod health;
 pub mod host_dns;
 mod host_pattern;
 mod http2;
@@ -39,6 +38,7 @@ mod redirect;
 mod refusals;
 mod resume;
 mod tls;
+mod upstream_health;
 mod via;
 
 pub use self::allowlist::Allowlist;
@@ -54,7 +54,6 @@ pub use self::dial::stream::Stream;
 pub use self::dial::{CONNECT_LIMIT, DialConfig, DialError, Dialer};
 pub use self::drain::drain;
 pub use self::expiring_map::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, ExpiringMap};
-pub use self::health::{Incident, Incidents, Occurrences, OutageReason, Wait};
 pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http2::Http2Link;
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
@@ -63,4 +62,5 @@ pub use self::resume::{Resume, RetryPolicy};
 pub use self::tls::system_store::system_roots;
 pub use self::tls::trust::{OWN_CA_NAME, TrustError, trusting};
 pub use self::tls::{TlsError, TlsTrust};
+pub use self::upstream_health::{Incident, Incidents, Occurrences, OutageReason, Wait};
 pub use self::via::Via;

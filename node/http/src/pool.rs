@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::client::Connection;
-use super::health::Wait;
 use super::origin::Origin;
+use crate::upstream_health::Wait;
 
 /// Maximum number of idle connections per origin. The parts of a wide read end at about the same time.
 const MAX_PER_ORIGIN: usize = 128;

@@ -149,7 +149,7 @@ fn one_value<T: PartialEq>(
         match &found {
             SingleValue::Is(known) if *known != value => return SingleValue::Unclear,
             SingleValue::Absent | SingleValue::Is(_) | SingleValue::Unclear => {
-                found = SingleValue::Is(value)
+                found = SingleValue::Is(value);
             }
         }
     }

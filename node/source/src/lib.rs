@@ -1,9 +1,9 @@
 //! Reads from sources, one extent at a time.
 //!
 //! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them, and
-//! `parts` uses several connections for that, as far as `control` allows. `ranged` reads all that has no conditional ranges: WebHDFS, and the files
-//! and helpers in `supply`. `auth` decides which parts of a request are secret. `parent` takes the bytes from another
-//! cluster.
+//! `parts` uses several connections for that, as far as `control` allows. `ranged` reads all that has no conditional
+//! ranges: WebHDFS, and the files and helpers in `caller_source`. `request::auth` decides which parts of a request are
+//! secret. `parent` takes the bytes from another cluster.
 //!
 //! Each read runs as a tokio task and sends a [`HeadAt`], the bytes and the result through a bounded channel, so a
 //! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.

@@ -26,7 +26,7 @@ use crate::callbacks::unpacker::Unpacked;
 use crate::checkup::ClusterView;
 use crate::replica::Replica;
 use crate::sparse::ClusterCopies;
-use crate::telemetry::pieces::Pieces;
+use crate::telemetry::pieces::PieceList;
 
 /// A request from a local caller to the loop.
 pub(crate) enum Command {
@@ -57,7 +57,11 @@ pub(crate) enum Command {
         oneshot::Sender<Vec<Confidential<TaskView>>>,
     ),
     /// Describe a task's pieces from this one on.
-    Pieces(TaskId, u32, oneshot::Sender<Option<Confidential<Pieces>>>),
+    Pieces(
+        TaskId,
+        u32,
+        oneshot::Sender<Option<Confidential<PieceList>>>,
+    ),
     /// Describe the cluster for a checkup.
     ClusterView(oneshot::Sender<ClusterView>),
     /// Return the transport, for a request to one member.

@@ -26,8 +26,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::activity::Activity;
+use super::memory_windows::Windows;
 use super::stats::{Bypass, Stats};
-use super::windows::Windows;
 use crate::answers::Answers;
 use crate::callbacks::notifications::Notifications;
 use crate::config::LimitsConfig;

@@ -21,13 +21,13 @@ mod compat;
 mod context;
 mod eviction;
 mod exchange;
+mod memory_windows;
 mod mesh;
 mod outputs;
 mod reads;
 mod stats;
 mod tasks;
 mod views;
-mod windows;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ use self::exchange::Exchange;
 pub(crate) use self::mesh::Joining;
 use self::mesh::Mesh;
 pub(crate) use self::mesh::generation::{GENERATION_FILE, next as next_generation};
-use self::reads::Reads;
+use self::reads::SourceReads;
 pub(crate) use self::stats::Stats;
 use self::tasks::Tasks;
 pub(crate) use self::tasks::previous_id;
@@ -88,7 +88,7 @@ pub(crate) struct Driver {
     mesh: Mesh,
     tasks: Tasks,
     exchange: Exchange,
-    reads: Reads,
+    reads: SourceReads,
     callers: Callers,
     next_housekeeping: Now,
     /// How often the metrics say that each of the tracker's tables was full.
@@ -136,7 +136,7 @@ impl Driver {
             ),
             tasks: Tasks::new(Context::new(&context, &channel, Report::Tasks)),
             exchange: Exchange::new(Context::new(&context, &channel, Report::Exchange)),
-            reads: Reads::new(Context::new(&context, &channel, Report::Reads)),
+            reads: SourceReads::new(Context::new(&context, &channel, Report::Reads)),
             callers: Callers::new(Context::new(&context, &channel, Report::Callers), now),
             context,
             next_housekeeping: now + HOUSEKEEPING,

@@ -145,28 +145,24 @@ impl Reader {
         self.read(&node, pack, pack_request, files).await
     }
 
-    /// Adds to `files` those that the errand needs.
+    /// Adds to `files` those that the request needs.
     async fn read(
         &self,
         node: &Operations,
         pack: &Pack,
-        pack_request: PackRequest,
+        request: PackRequest,
         files: &mut [Option<FoundFile>],
     ) -> Result<PackContent, SourceFailure> {
-        let (mut wanted, mut end, mut start) = (Vec::new(), 0, pack_request.range.start);
+        let (mut wanted, mut end, mut start) = (Vec::new(), 0, request.range.start);
         for (index, file) in pack.files.iter().enumerate() {
-            if pack_request.range.start < end + file.length && end < pack_request.range.end {
+            if request.range.start < end + file.length && end < request.range.end {
                 start = start.min(end);
                 wanted.push(index);
             }
             end += file.length;
         }
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
-        let sought = if pack_request.is_race {
-            &[]
-        } else {
-            &wanted[..]
-        };
+        let sought = if request.is_race { &[] } else { &wanted[..] };
         let reused = reuse::find(node, pack, (&self.tasks, sought), files).await?;
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
@@ -174,7 +170,7 @@ impl Reader {
         let store = Store {
             node,
             request: &self.request,
-            limits: &pack_request.limits,
+            limits: &request.limits,
             gathered: Some(&pack.gathered),
         };
         let is_anonymous = self.request.headers.is_empty() && !self.request.has_credentials();
@@ -185,23 +181,20 @@ impl Reader {
             let witnessed = store.check_private_file(&pack.files).await?;
             (may_read_all, freshness) = (witnessed.is_some(), witnessed.unwrap_or_default());
         }
-        let asks_for_each =
-            pack_request.is_validation || self.request.max_age == Some(Duration::ZERO);
-        let was_public = |it: &Option<FoundFile>| {
-            it.as_ref()
-                .map_or(pack_request.is_public, |it| it.is_public)
-        };
+        let asks_for_each = request.is_validation || self.request.max_age == Some(Duration::ZERO);
+        let was_public =
+            |it: &Option<FoundFile>| it.as_ref().map_or(request.is_public, |it| it.is_public);
         let mut are_public: Vec<_> = files.iter().map(was_public).collect();
         let mut asks = Vec::new();
         for (index, (file, found)) in pack.files.iter().zip(&*files).enumerate() {
-            let is_public = found.as_ref().map_or(pack_request.is_public, |it| {
-                it.is_public && !it.is_unconfirmed
-            });
+            let is_public = found
+                .as_ref()
+                .map_or(request.is_public, |it| it.is_public && !it.is_unconfirmed);
             let is_open = is_anonymous && is_public && !asks_for_each;
             let wants_bytes = found.is_none() && wanted.binary_search(&index).is_ok();
             let is_recent = |sent: Instant| sent.elapsed() < AUTHORIZATION_LIFETIME;
             let own = found.as_ref().filter(|it| it.sent.is_some_and(is_recent));
-            if let Some(own) = own.filter(|_| !pack_request.is_validation) {
+            if let Some(own) = own.filter(|_| !request.is_validation) {
                 freshness = sooner(freshness, own.freshness);
             } else if wants_bytes || !(is_open || may_read_all) {
                 asks.push((index, file, wants_bytes));
@@ -249,7 +242,7 @@ impl Reader {
             bytes.extend_from_slice(&found.bytes);
         }
         let within = |at: u64| usize::try_from(at - start).unwrap_or(usize::MAX);
-        let range = within(pack_request.range.start)..within(pack_request.range.end);
+        let range = within(request.range.start)..within(request.range.end);
         if range.end > bytes.len() {
             return Err(SourceFailure::Changed);
         }

@@ -8,7 +8,7 @@ use serde::Serialize;
 pub(crate) const MAX_LISTED: usize = 1000;
 
 #[derive(Serialize)]
-pub(crate) struct Pieces {
+pub(crate) struct PieceList {
     /// The number of all pieces.
     pub(crate) count: u32,
     pub(crate) pieces: Vec<Piece>,

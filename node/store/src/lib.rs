@@ -99,7 +99,7 @@ struct Threads {
     writers: Mutex<Vec<JoinHandle<()>>>,
     committer: Mutex<Option<JoinHandle<()>>>,
     packs: packs::Packs,
-    loose: loose::LooseFiles,
+    loose: loose::InMemoryFiles,
     /// Released last, after all writes have ended.
     _lock: FolderLock,
 }
@@ -158,7 +158,7 @@ impl Store {
             writers: Mutex::new(writers),
             committer: Mutex::new(Some(committer)),
             packs: packs::Packs::default(),
-            loose: loose::LooseFiles::default(),
+            loose: loose::InMemoryFiles::default(),
             _lock: lock,
         };
         let opened = Opened {

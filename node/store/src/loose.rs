@@ -16,8 +16,8 @@ use dfnode_base::ambient::Clock;
 use dfnode_tracker::{SignedBatch, TaskId};
 use tracing::debug;
 
-use self::list::LooseFile;
-pub(crate) use self::list::LooseFiles;
+use self::list::InMemoryFile;
+pub(crate) use self::list::InMemoryFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::packs::InPack;
@@ -45,7 +45,7 @@ pub enum Room {
 /// Lets the files of a pack lie on the disk beside it, without evicting anything for them. If the pack is still there when
 /// this is dropped, those copies go.
 #[derive(Debug)]
-pub struct UnpackPermit {
+pub struct OverQuotaPermit {
     store: Store,
     pack: TaskId,
     bytes: u64,
@@ -54,7 +54,7 @@ pub struct UnpackPermit {
     files: Vec<(TaskId, Pin)>,
 }
 
-impl UnpackPermit {
+impl OverQuotaPermit {
     /// Writes loose files to the disk, and returns whether all are there. Blocking.
     pub fn copy(&mut self, files: Vec<(TaskId, Pin)>) -> bool {
         self.files = files;
@@ -89,7 +89,7 @@ impl UnpackPermit {
     }
 }
 
-impl Drop for UnpackPermit {
+impl Drop for OverQuotaPermit {
     fn drop(&mut self) {
         let inner = self.store.inner();
         for (task, in_use) in std::mem::take(&mut self.files) {
@@ -108,14 +108,14 @@ impl Drop for UnpackPermit {
 
 #[doc(hidden)]
 impl Store {
-    fn loose_files(&self) -> MutexGuard<'_, VecDeque<LooseFile>> {
+    fn loose_files(&self) -> MutexGuard<'_, VecDeque<InMemoryFile>> {
         let files = self.0.loose.0.lock();
         files.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lists `entry` as just used if it is loose, and otherwise not at all.
     fn relist(&self, entry: &Entry) {
-        let listed = entry.loose().map(|bytes| LooseFile {
+        let listed = entry.loose().map(|bytes| InMemoryFile {
             task: entry.task,
             bytes: bytes.len() as u64 + ENTRY_BYTES,
             used: Clock::now(),
@@ -235,7 +235,7 @@ impl Store {
     }
 
     /// Prepares to copy these `files` out of a pack that is about to go. Blocking.
-    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> UnpackPermit {
+    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> OverQuotaPermit {
         let (inner, lengths) = (self.inner(), files.iter().map(|it| it.row().length));
         let padded = lengths
             .clone()
@@ -243,7 +243,7 @@ impl Store {
         let has_room = inner.free_bytes() >= padded.sum::<u64>();
         let (store, bytes) = (self.clone(), lengths.sum());
         inner.leaving_bytes.fetch_add(bytes, Ordering::Relaxed);
-        UnpackPermit {
+        OverQuotaPermit {
             store,
             pack,
             bytes,

@@ -2,8 +2,8 @@
 //!
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
 //! `modelscope://` URLs have. `listing` relays descriptions and lists of files, without the offers of Xet, which would
-//! bypass the node. `witness` writes notes of relayed responses, and `stand_in` answers from the notes while the hub is
-//! down. `checked` aborts a response whose file is wrong. `catalogue` remembers which files a model has. `xet` keeps the
+//! bypass the node. `recording` writes notes of relayed responses, and `stale_if_error` answers from the notes while the hub is
+//! down. `verified_body` aborts a response whose file is wrong. `catalogue` remembers which files a model has. `xet` keeps the
 //! offer of Xet for a file that clients can read in no other way.
 
 mod catalogue;

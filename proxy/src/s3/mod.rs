@@ -2,7 +2,7 @@
 //!
 //! `request` says which object a request reads, or why it must be relayed. `authorize` sends the client's own signed
 //! request to the store, at the cost of few bytes. `fetch` chooses the credential with which the node then reads that
-//! version, under the same name as `dfnode get`. `ahead` fetches the ranges that a client will ask for next. `listing` tells
+//! version, under the same name as `dfnode get`. `read_ahead` fetches the ranges that a client will ask for next. `listing` tells
 //! the catalogue what a client has listed, and `outage` serves public objects while the store is down.
 
 mod authorize;

@@ -171,7 +171,7 @@ impl World {
                 let other = usize::try_from(self.draw() % count).unwrap_or(0);
                 members.push(self.nodes[other].member.clone());
             }
-            // A coordinator takes the width of each host's circle from the number of members.
+            // A coordinator takes the width of each host's preferred set from the number of members.
             if coordinators.contains(&self.nodes[index].member.peer) {
                 members = self.nodes.iter().map(|node| node.member.clone()).collect();
             }

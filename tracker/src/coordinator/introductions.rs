@@ -1,11 +1,14 @@
-//! Chooses the peers that a `Welcome` names: the registrant's [circle](crate::peers::preferred), and then the closest strangers.
+//! Chooses the peers that a `Welcome` names: the registrant's [preferred set](crate::peers::preferred), and then the
+//! closest strangers.
 
 use dfnode_gossip::PeerId;
 
 use super::registrants::sample_of;
 use super::table::Table;
 use crate::context::Context;
-use crate::peers::preferred::{CIRCLE, LONG_FILE_BYTES, SMALL_CIRCLE, closest, distance};
+use crate::peers::preferred::{
+    FEW_PREFERRED_PEERS, LONG_FILE_BYTES, PREFERRED_PEERS, closest, distance,
+};
 use crate::protocol::message::{MAX_PEERS_NAMED, PeerRef};
 
 /// The number of registrants that are looked at to build a peer list.
@@ -16,7 +19,7 @@ const PEERS_WITH_SUPPLIER: usize = 5;
 /// How likely two hosts are to have a link, likeliest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Closeness {
-    Circle,
+    Preferred,
     /// One of the closest registrants. These recur if the same few hosts of a large cluster share many files.
     Closest,
     Other,
@@ -38,13 +41,13 @@ struct Candidate {
 }
 
 /// Orders the candidates. Holders come first, but take only half of the list, so that late joiners also exchange blocks
-/// with each other. Strangers among them come first only if the circle has no blocks to expect. Then follow `extra` strangers,
+/// with each other. Strangers among them come first only if the preferred set has no blocks to expect. Then follow `extra` strangers,
 /// which will not greet the registrant by themselves.
 fn arrange(mut candidates: Vec<Candidate>, extra: usize) -> Vec<PeerId> {
     candidates.sort_unstable();
-    let is_close = |it: &Candidate| it.closeness == Closeness::Circle;
-    let mut circle = candidates.iter().take_while(|it| is_close(it));
-    let is_supplied = circle.any(|it| it.gives || it.will_give);
+    let is_close = |it: &Candidate| it.closeness == Closeness::Preferred;
+    let mut preferred = candidates.iter().take_while(|it| is_close(it));
+    let is_supplied = preferred.any(|it| it.gives || it.will_give);
     let holders = candidates.extract_if(.., |it| it.gives && (is_close(it) || !is_supplied));
     let first: Vec<Candidate> = holders.take(MAX_PEERS_NAMED / 2).collect();
     let strangers = candidates.extract_if(.., |it| !is_close(it));
@@ -84,8 +87,8 @@ impl Table {
                 known.filter(|it| it.asked.is_none() && peer != to && !cx.is_isolated(&peer))?;
             let closeness = match place {
                 _ if asks_again => Closeness::Other,
-                _ if cx.view.are_close(&to, &peer) => Closeness::Circle,
-                ..CIRCLE => Closeness::Closest,
+                _ if cx.view.are_close(&to, &peer) => Closeness::Preferred,
+                ..PREFERRED_PEERS => Closeness::Closest,
                 _ => Closeness::Other,
             };
             let uploads = !cx.view.is_leech(&peer);
@@ -111,10 +114,10 @@ impl Table {
         let is_long = meta.is_some_and(|meta| meta.layout.length() >= Some(LONG_FILE_BYTES));
         let close = candidates
             .iter()
-            .filter(|it| it.closeness == Closeness::Circle)
+            .filter(|it| it.closeness == Closeness::Preferred)
             .count();
-        let extra = if is_long && !asks_again && (1..SMALL_CIRCLE).contains(&close) {
-            SMALL_CIRCLE - cx.view.circle_size(&to, SMALL_CIRCLE)
+        let extra = if is_long && !asks_again && (1..FEW_PREFERRED_PEERS).contains(&close) {
+            FEW_PREFERRED_PEERS - cx.view.count_preferred(&to, FEW_PREFERRED_PEERS)
         } else {
             0
         };

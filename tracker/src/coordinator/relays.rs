@@ -1,9 +1,9 @@
 //! Arranges the hosts that want a [small file](crate::small_files) at the same time in a tree.
 //!
 //! If all asked its reader, that host's link would set the pace for a whole folder. Each registrant therefore gets a
-//! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on. It comes
-//! from the registrant's [circle](crate::peers::preferred), unless those are too busy or none has a supplier yet. Only the first
-//! registrant of a zone gets a supplier in another zone.
+//! *supplier*: a holder, the reader, or a registrant that has a supplier itself and passes the file on. It comes from
+//! the registrant's [preferred set](crate::peers::preferred), unless those are too busy or none has a supplier yet.
+//! Only the first registrant of a zone gets a supplier in another zone.
 
 use dfnode_gossip::PeerId;
 

@@ -6,7 +6,7 @@
 //!
 //! Every five minutes a node lists each idle file to its first two ranks, one `Inventory` at a time. In a large cluster
 //! it spreads those messages over the period. A new or restarted rank gets them within 5 s, and finding its files does
-//! not take a ranking of each (`sieve`). Entries last 10 to 20 minutes. A coordinator that does not acknowledge them,
+//! not take a ranking of each (`rebalance_filter`). Entries last 10 to 20 minutes. A coordinator that does not acknowledge them,
 //! like the first 0.1.0, gets one `Register` per file.
 //!
 //! After a node has used one or two thousand other files, it compacts an idle one, and sends its neighbours `Bye`.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use dfnode_gossip::{Member, PeerId, Zone};
 
 use crate::file::ids::{TaskId, prefix_of};
-use crate::peers::preferred::{CIRCLE, distance, radius};
+use crate::peers::preferred::{PREFERRED_PEERS, distance, radius};
 use crate::protocol::message::PeerRef;
 
 /// The number of ranked coordinators per task.
@@ -83,14 +83,14 @@ impl View {
         Some(known)
     }
 
-    /// Whether `other` is in the [circle](crate::peers::preferred) of `one`.
+    /// Whether `other` is in the [preferred set](crate::peers::preferred) of `one`.
     pub(crate) fn are_close(&self, one: &PeerId, other: &PeerId) -> bool {
         let zone = self.zone_of(one);
         distance(one, other) <= self.radius_in(zone) && self.zone_of(other) == zone
     }
 
-    /// The number of members in the circle of `one`, counted up to `most`.
-    pub(crate) fn circle_size(&self, one: &PeerId, most: usize) -> usize {
+    /// The number of members in the preferred set of `one`, counted up to `most`.
+    pub(crate) fn count_preferred(&self, one: &PeerId, most: usize) -> usize {
         let zone = self.zone_of(one);
         let radius = self.radius_in(zone);
         let all = self.members().chain([self.me]);
@@ -102,7 +102,10 @@ impl View {
     fn radius_in(&self, zone: Zone) -> u64 {
         let size = self.zone_sizes.get(&zone).copied().unwrap_or(0);
         // Every member must arrive at the same number: the zone's hosts, less one.
-        radius(CIRCLE, size.saturating_sub(usize::from(zone != self.zone)))
+        radius(
+            PREFERRED_PEERS,
+            size.saturating_sub(usize::from(zone != self.zone)),
+        )
     }
 
     /// The number of members other than this node.

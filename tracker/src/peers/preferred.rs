@@ -1,21 +1,23 @@
 //! The order in which a host prefers its peers. It is the same for all tasks, so that they share a few links.
 //!
-//! The *distance* of two hosts is a hash of both ids. A host's *circle* is the members of its zone below a distance that
-//! lets about `CIRCLE` of them in. Each of two hosts is in the other's circle or neither is, so the circles form one
-//! random graph, and whichever of the two comes later to a task is introduced to the other. Any other peer is a *stranger*.
+//! The *distance* of two hosts is a hash of both ids. A host's *preferred set* is the members of its zone below a
+//! distance that lets about `PREFERRED_PEERS` of them in. Each of two hosts is in the other's preferred set or neither
+//! is, so the preferred sets form one random graph, and whichever of the two comes later to a task is introduced to the
+//! other. Any other peer is a *stranger*.
 //!
 //! A coordinator names the closest registrants (`coordinator/introductions.rs`, `coordinator/relays.rs`). A host greets
-//! those in its circle or with a link, and dials strangers only as far as it needs them (`session/strangers.rs`).
+//! those in its preferred set or with a link, and dials strangers only as far as it needs them
+//! (`session/neighbour_selection.rs`).
 
 use dfnode_gossip::PeerId;
 
 use crate::file::ids::prefix_of;
 use crate::rng::Rng;
 
-/// The average number of peers in a circle.
-pub(crate) const CIRCLE: usize = 20;
+/// The average number of peers in a preferred set.
+pub(crate) const PREFERRED_PEERS: usize = 20;
 /// A host with fewer neighbours than the others runs fewer transfers, and ends a tenth later (`session/concurrency.rs`).
-pub(crate) const SMALL_CIRCLE: usize = 18;
+pub(crate) const FEW_PREFERRED_PEERS: usize = 18;
 /// A file of this length is worth the handshakes for that many.
 pub(crate) const LONG_FILE_BYTES: u64 = 16 << 20;
 
@@ -50,11 +52,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn circles_are_mutual_and_keep_their_size() {
+    fn preferred_sets_are_mutual_and_keep_their_size() {
         for hosts in [200_u32, 1000] {
             let id = |it: u32| PeerId::from_bytes(*blake3::hash(&it.to_le_bytes()).as_bytes());
             let all: Vec<PeerId> = (0..hosts).map(id).collect();
-            let radius = radius(CIRCLE, all.len());
+            let radius = radius(PREFERRED_PEERS, all.len());
             let mut pairs = 0;
             for one in &all {
                 for other in closest(&all, one, 64) {
@@ -62,7 +64,10 @@ mod tests {
                     pairs += usize::from(distance(one, &other) <= radius);
                 }
             }
-            assert!((pairs / all.len()).abs_diff(CIRCLE) <= 1, "{pairs}");
+            assert!(
+                (pairs / all.len()).abs_diff(PREFERRED_PEERS) <= 1,
+                "{pairs}"
+            );
         }
     }
 }

@@ -1,15 +1,16 @@
 //! Chooses which of the peers that a coordinator has named become neighbours.
 //!
 //! A new link costs both hosts handshakes, and its lanes start slowly. A peer that has a link or is in this host's
-//! [circle](crate::peers::preferred) is therefore always greeted, but a stranger only while the session is short of neighbours. The
-//! first hosts of a rollout find few of their circle in a task, and the others greet them as they arrive.
+//! [preferred set](crate::peers::preferred) is therefore always greeted, but a stranger only while the session is short
+//! of neighbours. The first hosts of a rollout find few of their preferred set in a task, and the others greet them as
+//! they arrive.
 
 use std::time::Duration;
 
 use super::availability::ENOUGH_NEIGHBOURS;
 use super::{MAX_NEIGHBOURS, RESPONSE_TIMEOUT, Session};
 use crate::context::Context;
-use crate::peers::preferred::{LONG_FILE_BYTES, SMALL_CIRCLE};
+use crate::peers::preferred::{FEW_PREFERRED_PEERS, LONG_FILE_BYTES};
 use crate::protocol::message::{MAX_PEERS_NAMED, PeerRef};
 
 /// A host with fewer links dials all the strangers that a list names.
@@ -18,8 +19,8 @@ pub(crate) const FEW_LINKS: usize = 8;
 const MANY_LINKS: usize = 32;
 /// Any other host begins a download with at least this many neighbours.
 const FIRST_NEIGHBOURS: usize = 2;
-/// A download that has few neighbours after this time will not get them from the host's circle.
-const CIRCLE_TIME: Duration = Duration::from_secs(1);
+/// A download that has few neighbours after this time will not get them from the host's preferred set.
+const PREFERRED_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
     /// Greets those of `peers` that are worth it. The first is a holder of missing blocks, if there is one.
@@ -43,14 +44,14 @@ impl Session {
     }
 
     fn is_young(&self, cx: &Context<'_>) -> bool {
-        cx.now - self.began < cx.multiplier().timeout(CIRCLE_TIME)
+        cx.now - self.began < cx.multiplier().timeout(PREFERRED_WAIT)
     }
 
     pub(crate) fn live_neighbours(&self) -> usize {
         self.peers.values().filter(|peer| !peer.silent).count()
     }
 
-    /// Whether to ask the coordinator again, because the host's circle has brought too few neighbours.
+    /// Whether to ask the coordinator again, because the host's preferred set has brought too few neighbours.
     pub(crate) fn misses_strangers(&self, cx: &Context<'_>) -> bool {
         let wanted = self.usual_neighbours().min(cx.view.others());
         self.has_more_peers && !self.is_young(cx) && self.live_neighbours() < wanted
@@ -64,7 +65,7 @@ impl Session {
 
     fn usual_neighbours(&self) -> usize {
         if self.is_long() {
-            SMALL_CIRCLE
+            FEW_PREFERRED_PEERS
         } else {
             MAX_PEERS_NAMED
         }

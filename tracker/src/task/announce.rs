@@ -1,4 +1,4 @@
-//! Tells the cluster by gossip of a download's start, length and quarters. `announced/` decides what is worth it.
+//! Tells the cluster by gossip of a download's start, length and quarters. `announcements/` decides what is worth it.
 
 use super::Task;
 use super::state::AnnouncementState;

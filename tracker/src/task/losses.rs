@@ -164,7 +164,7 @@ impl Task {
             waited: cx.now.saturating_since(self.session.last_gain),
             patience: ALL_ISOLATED_AFTER,
         };
-        // No wait brings blocks from isolated peers, and further reads belong to the first one's back-to-source read.
+        // No wait brings blocks from isolated peers, and further reads belong to the same back-to-source decision as the first.
         if !all_isolated && self.losses.alone == 0 && !cx.allow_back_to_source(stall) {
             return;
         }

@@ -18,9 +18,9 @@ use super::listed_files;
 use super::plan::{Item, Plan, lasting_name};
 use crate::exit::{Exit, Failure};
 use crate::get::context::CommandContext;
-use crate::get::output::change_check::ChangeCheck;
 use crate::get::output::hold;
 use crate::get::output::up_to_date::{ExpectedContent, OutputPaths, has_links};
+use crate::get::output::up_to_date_check::UpToDateCheck;
 use crate::get::packs::ReadyFile;
 use crate::get::progress::Progress;
 use crate::get::report::Report;
@@ -214,13 +214,13 @@ impl<'a> ListedItem<'a> {
         // The digest has had the last word on a hub's file, and on another user's.
         let is_wrong = wanted.as_ref().is_none_or(|it| it.distrusts(path))
             || item.is_pinned && version.is_some();
-        session.keep = Some(ChangeCheck {
+        session.keep = Some(UpToDateCheck {
             is_stamped: true,
             needs_probe: !self.is_validated && !item.is_pinned,
             entry: (!item.is_pinned && listed_files::binds_length(entry)).then(|| entry.clone()),
             expected: version.filter(|_| self.is_validated),
             pinned: version.filter(|_| item.is_pinned),
-            ..ChangeCheck::new(destination.clone(), self.name, is_wrong)
+            ..UpToDateCheck::new(destination.clone(), self.name, is_wrong)
         });
         let (output, mut wanted) = (session.open_output(path, held)?, wanted.unwrap_or_default());
         let running = session.run_in_turn(output, (&mut wanted, destination), entry.length);

@@ -17,9 +17,9 @@ use crate::exit::{Exit, Failure};
 use crate::get::folder::listing;
 use crate::get::folder::plan::lasting_name;
 use crate::get::node::output_offer;
-use crate::get::output::change_check::ChangeCheck;
 use crate::get::output::default_name::unescape;
 use crate::get::output::up_to_date::ExpectedContent;
+use crate::get::output::up_to_date_check::UpToDateCheck;
 use crate::get::output::{LockOutcome, Output, Waiter, hold, lacks_space};
 use crate::get::request;
 use crate::interrupt::interrupted;
@@ -62,7 +62,7 @@ impl Session<'_> {
             };
             let name = lasting_name(&self.request, false);
             // Only the digest can tell that a file has it.
-            self.keep = Some(ChangeCheck::new(
+            self.keep = Some(UpToDateCheck::new(
                 destination.clone(),
                 name,
                 self.checksum.is_some(),
@@ -192,7 +192,7 @@ impl Session<'_> {
         // An unfinished draft goes before the lock.
         self.output = None;
         if let Some(lock) = self.lock.take().filter(|_| outcome.is_ok())
-            && let Some(mark) = self.keep.as_ref().and_then(ChangeCheck::mark)
+            && let Some(mark) = self.keep.as_ref().and_then(UpToDateCheck::mark)
         {
             lock.leave(&mark);
         }

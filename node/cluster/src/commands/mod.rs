@@ -44,8 +44,8 @@ use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::handler_state::Parts;
 use crate::jobs::{
-    self, CancelJob, Has, HasReply, HostJobState, JobView, JobsHere, ListJobs, OfferVersion,
-    ReadClock, ShowJob, StartJob, TryLogin,
+    self, CancelJob, Has, HasReply, HostJobState, JobView, JobsHere, ListJobs, ReadClock,
+    ServePinnedVersion, ShowJob, StartJob, TryLogin,
 };
 use crate::members::declined::{self, ListDeclined};
 use crate::members::label_set::LabelSet;
@@ -115,7 +115,7 @@ dfnode_node::operations! {
         "pull-record":  PullRecord      => Page,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "pull-labels":  PullLabels      => Vec<Arc<LabelSet>>,  Member, label_sync::sets;
-        "offer-version": OfferVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
+        "offer-version": ServePinnedVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
         "jobs-here":    JobsHere        => BTreeMap<u32, HostJobState>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;

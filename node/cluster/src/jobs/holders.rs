@@ -40,7 +40,7 @@ const MAX_REPEATS: usize = 3;
 
 /// Asks a member to offer the version of a file that it keeps for a pin, or without a job one in its cache.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct OfferVersion {
+pub(crate) struct ServePinnedVersion {
     job: Option<u32>,
     wanted: WantedVersion,
 }
@@ -48,7 +48,7 @@ pub(crate) struct OfferVersion {
 pub(crate) async fn offer_version(
     jobs: Arc<Jobs>,
     _: Principal,
-    OfferVersion { job, wanted }: OfferVersion,
+    ServePinnedVersion { job, wanted }: ServePinnedVersion,
 ) -> Result<Option<OfferedVersion>, OpError> {
     Ok(offer(&jobs, job, wanted).await)
 }
@@ -143,7 +143,7 @@ async fn ask_in_turn(
             continue;
         }
         let send = move |wanted: WantedVersion| async move {
-            let request = OfferVersion { job, wanted };
+            let request = ServePinnedVersion { job, wanted };
             jobs.members
                 .ask(host, request, HOLDER_TIMEOUT)
                 .await

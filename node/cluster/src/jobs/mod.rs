@@ -3,16 +3,16 @@
 //! An operator's entry names the content and the hosts. The asking host reads the source and lists
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
-//! - `state` has the jobs and their `progress`. `names` and `shares` find them by name, and `manage` ends them.
-//! - `request` checks a new job, `resolve` finds its files and versions, `source` reads them, and
-//!   `listing` writes their list. `reading` has the state of one file, and `retries` says when it is read again.
-//!   `restart` goes on with the jobs that an earlier process has left. `hubs` settles the hub of a model.
+//! - `state` has the jobs and their `status::progress`. `names` and `shares` find them by name, and `manage` ends them.
+//! - `creation::request` checks a new job, `creation::resolve` finds its files and versions, `source` reads them, and
+//!   `source::list_writer` writes their list. `source::read_state` has the state of one file, and `source::retries` says when it is read again.
+//!   `source::restart` goes on with the jobs that an earlier process has left. `creation::hubs` settles the hub of a model.
 //! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
 //! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
 //!   `versions` says which version of a file a job keeps, and `holders` gets that from the hosts that hold it.
-//! - `presence` answers `has`, and `readers` finds the private models that a user may read.
-//! - `survey` asks the chosen hosts how far they are, for users and for `follow`, and `here` answers. `view` sums that
-//!   up, with a `forecast`. `findings` has what the list of problems says of jobs, such as their `stalls`.
+//! - `status::presence` answers `has`, and `status::private_readers` finds the private models that a user may read.
+//! - `status::survey` asks the chosen hosts how far they are, for users and for `status::refresh`, and `status::local` answers. `status::view` sums that
+//!   up, with a `status::forecast`. `status::findings` has what the list of problems says of jobs, such as their `status::stalls`.
 
 mod blocked;
 mod catalogue;
@@ -37,7 +37,7 @@ pub(crate) use self::catalogue::enter_jobs;
 pub use self::creation::request::{Prepared, StartJob};
 pub(crate) use self::creation::request::{check_hosts, record_failure, start_job};
 pub(crate) use self::creation::resolve::patterns;
-pub(crate) use self::holders::{OfferVersion, offer_version};
+pub(crate) use self::holders::{ServePinnedVersion, offer_version};
 pub(crate) use self::keeping::{ReadClock, check_clock, own_problem, read_clock};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
@@ -96,7 +96,7 @@ pub(crate) fn start(record: &Arc<RecordStore>, data: &Path) -> Arc<Jobs> {
     jobs.cx.spawn(source::publicity::run(Arc::clone(&jobs)));
     source::restart::resume(&jobs);
     jobs.cx
-        .spawn(source::listing::serve_older_members(Arc::clone(&jobs)));
+        .spawn(source::list_writer::serve_older_members(Arc::clone(&jobs)));
     let (own, mut changes) = (Arc::clone(&jobs), record.subscribe());
     jobs.cx.spawn(async move {
         while changes.changed().await.is_ok() {

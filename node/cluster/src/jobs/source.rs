@@ -1,7 +1,7 @@
 //! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
 
 pub(super) mod batch;
-pub(crate) mod listing;
+pub(crate) mod list_writer;
 pub(super) mod packs;
 pub(super) mod publicity;
 pub(super) mod read_state;
@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use self::batch::Batch;
-use self::listing::{Listing, write_notes};
+use self::list_writer::{Listing, write_notes};
 use self::packs::{Pack, Packs, return_to_packs};
 use self::read_state::ReadState;
 use self::retries::Retries;

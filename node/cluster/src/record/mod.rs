@@ -1,7 +1,7 @@
 //! This host's copy of the replicated [record](dfnode_record).
 //!
 //! - `store` owns it, `saved` keeps it on disk, `audit` logs its changes, and `sync` exchanges it with members.
-//! - `lists` keeps the long lists that entries name, and `list_sync` fetches them. `witness` checks the clock.
+//! - `lists` keeps the long lists that entries name, and `list_sync` fetches them. `guarded_clock` checks the clock.
 //! - `blocks` and `removals` make the node obey those entries. `sweep` and `target_removal` find their files.
 
 mod apply_failures;

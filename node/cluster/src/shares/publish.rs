@@ -26,7 +26,7 @@ use crate::entries::share::{
     in_effect, rival,
 };
 use crate::error::Error;
-use crate::jobs::source::listing;
+use crate::jobs::source::list_writer;
 use crate::jobs::{self, Jobs};
 use crate::record::audit::name_of;
 
@@ -426,7 +426,7 @@ fn drafts(shares: &Shares, share: &Share, files: &Files) -> Result<Vec<Draft>, E
         files: files.len(),
         ..SourceProgress::default()
     };
-    let mut drafts = listing::of_files(record, &own.key, &mut feed, files)?;
+    let mut drafts = list_writer::of_files(record, &own.key, &mut feed, files)?;
     feed.first = files.first().filter(|_| feed.file_list.is_some()).cloned();
     drafts.push(draft(feed_key(&own.key), Some(&feed))?);
     let until = Some(share.expires.max(now + MIN_ENTRY_MS));

@@ -1,8 +1,8 @@
 //! This daemon's part in the view of the whole cluster. [`dfnode_view`] has the summaries and the tree.
 //!
-//! - `gather` asks the members, and answers them. `asking` begins that for a command.
+//! - `gather` asks the members, and answers them. `queries` begins that for a command.
 //! - `state` owns the history and the `cache` of lists and replies.
-//! - `here` is this host's own summary, from its `inventory`, its `runs` and its `history`.
+//! - `local` is this host's own summary, from its `inventory`, its `downloads` and its `history`.
 //! - `problems` makes the list of problems, for which `clock` checks the time and `processor` the load.
 //! - `names` says which image, model, share or folder a URL belongs to. `members` describes the roster's hosts.
 

@@ -1,6 +1,6 @@
 //! Makes the list of problems. The commands, the console and the metrics show it, and judge nothing themselves.
 //!
-//! Each host reports findings about itself, from its journal, its incidents with upstreams (`node/http/src/health/`),
+//! Each host reports findings about itself, from its journal, its incidents with upstreams (`node/http/src/upstream_health/`),
 //! its disk, clock, pins, settings and warnings. The asking node adds what follows from the roster and the record, and
 //! the names of the pins that the asker may see.
 

@@ -3,7 +3,7 @@
 //! The catalogue is on disk, and only the node writes it, from what sources have told the node itself. It never grants
 //! access to content. A lost entry costs a question to the source, so entries are not synced.
 //!
-//! - `entry` is the format, and `shelf` keeps the entries within their bounds.
+//! - `entry` is the format, and `entry_store` keeps the entries within their bounds.
 //! - `images` and `listings` write and read the entries of images, and of folders and models. `jobs` writes those
 //!   of a job's names.
 //! - `marks` sets apart the images and models that were removed or only asked about.

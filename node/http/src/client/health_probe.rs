@@ -1,4 +1,4 @@
-//! Asks an upstream whether it is alive, for the record of its [health](crate::health).
+//! Asks an upstream whether it is alive, for the record of its [health](crate::upstream_health).
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{HttpClient, HttpError, copy};
 use crate::classify::is_throttled;
 use crate::dial::CONNECT_LIMIT;
-use crate::health::{
+use crate::origin::Origin;
+use crate::upstream_health::{
     Health, Incident, Incidents, OutageReason, PERIOD, Stage, Wait, Watch, says_down,
 };
-use crate::origin::Origin;
 
 /// Every request gets this long, so that a near server that has just recovered answers it.
 const FIRST_LOOK: Duration = Duration::from_millis(250);

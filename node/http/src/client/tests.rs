@@ -218,7 +218,7 @@ async fn an_idle_host_learns_that_an_outage_ended() {
     };
     tokio::task::yield_now().await;
     tokio::time::pause();
-    tokio::time::advance(crate::health::PERIOD).await;
+    tokio::time::advance(crate::upstream_health::PERIOD).await;
     tokio::time::resume();
     let ended = tokio::time::timeout(Duration::from_mins(1), ending).await;
     assert!(ended.is_ok());

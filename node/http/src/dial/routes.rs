@@ -14,9 +14,9 @@ use tracing::warn;
 
 use super::http_proxy::HttpProxy;
 use super::no_proxy::DirectRule;
-use crate::health::{Health, Incidents};
 use crate::origin::{Origin, Scheme};
 use crate::refusals::RefusalListener;
+use crate::upstream_health::{Health, Incidents};
 use crate::via::Via;
 
 /// How long an origin is reached directly after a request for it came back.

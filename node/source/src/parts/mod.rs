@@ -1,7 +1,7 @@
 //! Reads a long range over as many connections as pay, because stores and CDNs limit the rate of each.
 //!
 //! Parts are requested ahead, wait in memory, and are delivered in order. The server's [controller](crate::control) gives
-//! the width. `shape` finds the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
+//! the width. `limits` finds the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
 //!
 //! A response that is ended early has wasted all that is on its way. So a read from a store
 //! begins with a short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing

@@ -15,13 +15,13 @@ use tokio::time::{Instant, sleep};
 use crate::events::SourceEvent;
 use crate::{Gate, ReadRequest, Source, SourceRead, Urgency, endpoint_of, is_web};
 
-/// The pause after a hedged request request has failed, unless the source asks for a longer one.
+/// The pause after a hedged request has failed, unless the source asks for a longer one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// A server answers others if it has sent a byte since this long before a request.
 const RECENTLY: Duration = Duration::from_secs(1);
 
-/// A read that reports its stalls, and that a hedged request request may replace.
+/// A read that reports its stalls, and that a hedged request may replace.
 pub(crate) struct Attempt {
     pub(crate) read: SourceRead,
     stalls: mpsc::Receiver<SourceFailure>,

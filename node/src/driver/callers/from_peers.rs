@@ -38,9 +38,9 @@ use super::peer_pace::{PeerPace, Reason, StreamState};
 use super::report::{Context, Report};
 use super::sink::{Sink, internal};
 use super::stream::{Origin, Recipient, Stream};
+use crate::driver::memory_windows::Cursor;
 use crate::driver::stats::Bypass;
 use crate::driver::tasks::TaskState;
-use crate::driver::windows::Cursor;
 
 /// A read of the source ends when the peers are this far ahead of it.
 const OVERTAKEN_BYTES: u64 = 16 * 1024 * 1024;

@@ -14,7 +14,7 @@ use tracing::info;
 use super::guest_monitor::{DownloadProgress, GuestMonitor};
 use super::{Callers, WaitingCaller};
 use crate::driver::context::Machines;
-use crate::driver::reads::Reads;
+use crate::driver::reads::SourceReads;
 use crate::driver::stats::SEPARATIONS;
 use crate::driver::tasks::Tasks;
 use crate::host_local::has_host_marker;
@@ -84,7 +84,7 @@ impl Callers {
         now: Now,
         machines: &mut Machines,
         tasks: &Tasks,
-        reads: &mut Reads,
+        reads: &mut SourceReads,
     ) {
         let mut watched = Vec::new();
         for (caller, waiting) in &self.waiting {

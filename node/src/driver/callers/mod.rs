@@ -50,7 +50,7 @@ pub(crate) use self::route::has_host;
 use self::session::Admission;
 use self::wait_reason::Stall;
 use super::context::Machines;
-use super::reads::Reads;
+use super::reads::SourceReads;
 use super::tasks::Tasks;
 use crate::replica::Replica;
 
@@ -173,7 +173,7 @@ impl Callers {
         &mut self,
         now: Now,
         machines: &mut Machines,
-        (tasks, reads): (&mut Tasks, &mut Reads),
+        (tasks, reads): (&mut Tasks, &mut SourceReads),
         is_alone: bool,
         report: Report,
     ) {

@@ -7,13 +7,13 @@ use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
 use dfnode_tracker::{Extent, Freshness, Meta, Need, Ruling, SourceFailure, SourceHead, TaskId};
 
-use super::Reads;
+use super::SourceReads;
 use super::requests::ReadKey;
 use crate::answers::{Content, LastConfirmation, has_own_rule};
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
 
-impl Reads {
+impl SourceReads {
     /// Tells `Access` which refusals stand against the callers of a task.
     pub(super) fn recall_refusals(
         &self,

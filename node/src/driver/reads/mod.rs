@@ -45,7 +45,7 @@ use crate::traces::Flow;
 const MANY_READS: usize = 64;
 
 /// The reads under way, and on whose behalf each runs.
-pub(super) struct Reads {
+pub(super) struct SourceReads {
     context: Context,
     running: BTreeMap<ReadKey, Running>,
     /// The reads that go on without a lease, at most one for each window.
@@ -94,7 +94,7 @@ pub(super) enum SourceNotice {
     Failed(TaskId, SourceFailure),
 }
 
-impl Reads {
+impl SourceReads {
     pub(super) fn new(context: Context) -> Self {
         Self {
             context,

@@ -7,10 +7,10 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, SourceFailure};
 use tracing::debug;
 
-use super::Reads;
+use super::SourceReads;
 use super::requests::{ReadKey, Report};
 
-impl Reads {
+impl SourceReads {
     /// Handles the head, the failures and the end of a race. Returns any other report.
     #[expect(
         clippy::wildcard_enum_match_arm,

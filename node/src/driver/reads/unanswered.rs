@@ -10,7 +10,7 @@ use dfnode_tracker::{Extent, SourceFailure};
 use futures::FutureExt as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::Reads;
+use super::SourceReads;
 use super::requests::Report;
 use crate::driver::context::Machines;
 use crate::driver::tasks::Tasks;
@@ -26,7 +26,7 @@ pub(super) enum UnansweredRead {
     Compared { _stop: DropGuard },
 }
 
-impl Reads {
+impl SourceReads {
     /// Sends a request without headers beside each overdue read, if a caller without headers waits for it.
     pub(in crate::driver) fn compare_unanswered(
         &mut self,

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{Reads, Report, content_proof};
+use super::{Report, SourceReads, content_proof};
 use crate::answers::Content;
 use crate::driver::context::{DriverContext, Machines};
 use crate::host_local::strip_host_marker;
@@ -53,7 +53,7 @@ impl SharedCheck {
     }
 }
 
-impl Reads {
+impl SourceReads {
     /// Takes the authorization request of `caller`, if it can stand in for a read of `extent`.
     pub(super) fn take_shared_check(
         &mut self,

@@ -1,4 +1,4 @@
-//! Lets a read go on into a [window](crate::driver::windows) when the store has refused its file.
+//! Lets a read go on into a [window](crate::driver::memory_windows) when the store has refused its file.
 //!
 //! The source has sent the bytes or is sending them, so a new request would cost them twice. Such a read decides nothing
 //! about the task or its callers. If it fails, they go on as if it had been stopped.
@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 
 use dfnode_tracker::{Extent, Lease, ReadPlan, TaskId};
 
-use super::Reads;
+use super::SourceReads;
 use super::requests::{ReadKey, Report};
 use crate::driver::tasks::{EarlyBlocks, Tasks};
 
-impl Reads {
+impl SourceReads {
     /// Returns the lease if its read may start now.
     pub(in crate::driver) fn unless_deferred(
         &mut self,

@@ -13,10 +13,10 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::delta_bases::ChosenBase;
-use super::pieces::Suppliers;
 use super::same_kind;
 use super::state::TaskState;
-use crate::driver::windows::OpenWindow;
+use super::suppliers::Suppliers;
+use crate::driver::memory_windows::OpenWindow;
 
 /// A background task that computes whole-file digests.
 pub(super) type EarlyHash = AbortOnDropHandle<Option<Vec<Digest>>>;

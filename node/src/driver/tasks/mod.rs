@@ -15,6 +15,7 @@ mod removal;
 mod state;
 mod streaming;
 mod superseded;
+mod suppliers;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};

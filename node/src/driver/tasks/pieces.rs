@@ -1,37 +1,15 @@
-//! Remembers where each block of a task came from, and describes the task's pieces.
+//! Describes a task's pieces, and where they came from.
 
 use std::collections::BTreeMap;
 
 use dfnode_api::names::Confidential;
-use dfnode_gossip::{Now, PeerId};
+use dfnode_gossip::Now;
 use dfnode_tracker::{BlockIndex, PieceIndex, TaskId, Tracker as _};
 
 use super::Tasks;
+use super::suppliers::Suppliers;
 use crate::driver::context::Machines;
-use crate::telemetry::pieces::{MAX_LISTED, NextPull, Piece, Pieces};
-
-/// The suppliers of one version's blocks.
-#[derive(Default)]
-pub(super) struct Suppliers {
-    /// The number of each peer, in the order of their first blocks.
-    peers: BTreeMap<PeerId, usize>,
-    /// The number of each block's peer, or `None` for the source.
-    by_block: BTreeMap<BlockIndex, Option<usize>>,
-}
-
-impl Suppliers {
-    /// Records a block. Returns whether it is the first from a peer.
-    pub(super) fn add(&mut self, block: BlockIndex, sender: Option<PeerId>) -> bool {
-        let known = self.peers.len();
-        let number = sender.map(|peer| *self.peers.entry(peer).or_insert(known));
-        self.by_block.insert(block, number);
-        self.peers.len() > known
-    }
-
-    pub(super) fn count_peers(&self) -> usize {
-        self.peers.len()
-    }
-}
+use crate::telemetry::pieces::{MAX_LISTED, NextPull, Piece, PieceList};
 
 impl Tasks {
     /// Describes a task's pieces from `first` on, once its length is known.
@@ -41,7 +19,7 @@ impl Tasks {
         machines: &mut Machines,
         task: TaskId,
         first: u32,
-    ) -> Option<Confidential<Pieces>> {
+    ) -> Option<Confidential<PieceList>> {
         let view = self.view(machines, task, None)?;
         let layout = self.entries.peek(&task, |it| it.meta.clone())??.layout;
         let (count, held) = (layout.pieces()?, self.context.store.held(task));
@@ -79,7 +57,7 @@ impl Tasks {
             block: it.block.0,
             peer: it.from.to_string(),
         });
-        Some(view.map(|_| Pieces {
+        Some(view.map(|_| PieceList {
             count,
             pieces,
             next,

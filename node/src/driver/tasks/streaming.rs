@@ -1,4 +1,4 @@
-//! Lets a task go on through a [window](crate::driver::windows) when the store cannot take its blocks.
+//! Lets a task go on through a [window](crate::driver::memory_windows) when the store cannot take its blocks.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::Tasks;
 use super::early_blocks::{EarlyBlocks, MAX_ADOPTED_BYTES};
 use super::entry::{Completion, FileState};
 use crate::driver::context::Machines;
-use crate::driver::windows::OpenWindow;
+use crate::driver::memory_windows::OpenWindow;
 
 impl Tasks {
     /// The next task that has got a window instead of its reservation.

@@ -29,7 +29,7 @@ impl Entry {
     /// Returns the compact form if the file is whole, closed and in the index, and nobody watches it.
     pub(crate) fn compact(&self) -> Option<CompactEntry> {
         let state = self.lock();
-        // Every field is named, because one that is neither compact nor required to be empty would be lost.
+        // Every field is named, because one that is neither kept nor required to be empty would be lost.
         let State {
             meta,
             about,

@@ -3,7 +3,7 @@
 //! The store reads them before it evicts anything, so they count in every process that opens it. It never ends one by
 //! itself. A hold only keeps what is there; `secure.rs` makes sure that the content itself is on the disk.
 //!
-//! A task stays until its last hold has ended. It is closed and packed like any idle file, and holds of the same tasks
+//! A task stays until its last hold has ended. It is closed and compacted like any idle file, and holds of the same tasks
 //! share one list in memory.
 //!
 //! | event | a held task |

@@ -8,9 +8,9 @@ use dfnode_tracker::TaskId;
 
 /// The loose files, the last used at the back. Some may have been removed.
 #[derive(Default)]
-pub(crate) struct LooseFiles(pub(super) Mutex<VecDeque<LooseFile>>);
+pub(crate) struct InMemoryFiles(pub(super) Mutex<VecDeque<InMemoryFile>>);
 
-pub(super) struct LooseFile {
+pub(super) struct InMemoryFile {
     pub(super) task: TaskId,
     pub(super) bytes: u64,
     pub(super) used: Now,

@@ -292,7 +292,7 @@ impl Inner {
                     kept.push(entry);
                 }
                 Some(OutsideMode::Kept | OutsideMode::Abandoned | OutsideMode::Released) => {
-                    orphans.push(entry)
+                    orphans.push(entry);
                 }
             }
         }

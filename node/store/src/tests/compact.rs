@@ -3,7 +3,7 @@
 use super::audit::{corrupt, stored, task_file};
 use super::*;
 
-/// Commits until whatever can be compact is. Returns the size of the task, if that is compact.
+/// Commits until whatever can be compacted is. Returns the size of the task, if that is compact.
 async fn pack(store: &Store) -> Option<usize> {
     store.inner().entry(task(1)).unwrap().end_fresh();
     store.touch(task(1));

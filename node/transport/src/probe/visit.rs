@@ -1,6 +1,6 @@
 //! A visit: a probe that goes on to compare keys and clocks, and asks the visited node to probe others.
 //!
-//! A visit is an [request_reply]. A node that does not know the protocol picks that of links in the handshake; the visit
+//! A visit is a [request and its reply](request_reply). A node that does not know the protocol picks that of links in the handshake; the visit
 //! then ends after admission.
 
 use std::collections::VecDeque;

@@ -3,7 +3,6 @@
 mod authorization;
 mod capacity;
 mod census;
-mod circles;
 mod claims;
 mod cleanup;
 mod cluster;
@@ -22,6 +21,7 @@ mod offers;
 mod outliers;
 mod parts;
 mod pauses;
+mod preferred_peers;
 mod priorities;
 mod rate_limits;
 mod relays;

@@ -4,12 +4,12 @@
 //! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
 //! Only `repository/kept` notes what needs a token. A caller's own `--cacert` has separate notes.
 //!
-//! - `topic` reads and writes the notes of one registry, repository or folder. `long` divides long ones.
+//! - `topic` reads and writes the notes of one registry, repository or folder. `chunked` divides long ones.
 //! - `claims` stores the numbered versions of tags, branches and folders, for the rule for names.
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
 //!   `tree`. [`crate::registry`] words those of images.
-//! - `stand_in` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
-//! - `meaning` asks the rule for `get`, volumes, `has` and `why`.
+//! - `stale_if_error` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
+//! - `resolution` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
 mod authorize;

@@ -1,9 +1,9 @@
 //! The notes of a hub's repository.
 //!
-//! - `publicity` notes the files of downloads, if the hub gives them without a login. `closures` ends those notes.
-//! - `job_listing` has the files of a job. `survey` asks which of them are public, and `checks` keeps the answer current.
-//! - `kept` has the notes of the pins that keep access to the other files, and `refusals` ends that access.
-//! - `branch`, `stock` and `described` find the commit that a branch means.
+//! - `publicity` notes the files of downloads, if the hub gives them without a login. `anonymous_refusals` ends those notes.
+//! - `job_listing` has the files of a job. `public_files` asks which of them are public, and `checks` keeps the answer current.
+//! - `kept_access` has the notes of the pins that keep access to the other files, and `refusals` ends that access.
+//! - `branch`, `availability` and `partial_listing` find the commit that a branch means.
 
 mod anonymous_refusals;
 mod availability;

@@ -1,4 +1,4 @@
-//! Hosts keep to their circles, and reach strangers when they need them.
+//! Hosts keep to their preferred sets, and reach strangers when they need them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,7 +32,7 @@ fn greeted_by(cluster: &Cluster, node: usize) -> BTreeSet<usize> {
 }
 
 #[test]
-fn a_late_host_greets_only_its_circle() {
+fn a_late_host_greets_only_preferred_peers() {
     let mut cluster = Cluster::new(HOSTS);
     cluster.want(0);
     cluster.head(0);

@@ -15,7 +15,7 @@ use crate::get::session::Attempt;
 /// How a file is recognized, so that it is written only if it has changed.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(in crate::get) struct ChangeCheck {
+pub(in crate::get) struct UpToDateCheck {
     pub(in crate::get) destination: Destination,
     /// Tells its URL from others.
     pub(in crate::get) name: TaskId,
@@ -40,7 +40,7 @@ pub(in crate::get) struct ChangeCheck {
     pub(in crate::get) stamp: Option<Stamp>,
 }
 
-impl ChangeCheck {
+impl UpToDateCheck {
     /// For a file of which no listing says anything.
     pub(in crate::get) const fn new(
         destination: Destination,

@@ -1,7 +1,7 @@
 //! The one record of each upstream's health, which all of a node's requests share.
 //!
 //! A slow request is no evidence against its server. If something could stand in for a late answer, the node asks a
-//! *question* that concerns no content, on a new connection (`client/questions.rs`). The server is down once it has
+//! *question* that concerns no content, on a new connection (`client/health_probe.rs`). The server is down once it has
 //! stayed silent for long enough (`watch.rs`). A question that fails only continues the silence, because a server may
 //! refuse a second connection and still answer on the first. Any answer to any request ends the silence, and also the
 //! entry in the list of problems (`incidents.rs`).
