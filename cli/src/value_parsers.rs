@@ -173,9 +173,7 @@ pub(crate) fn source_url(text: &str) -> Result<Url, ValueError> {
         }
         Ok(url) => {
             let (unknown, program) = (check_scheme(&url).err(), program_name(url.scheme()));
-            let unknown = unknown
-                .map(|unknown| unknown.to_string())
-                .unwrap_or_default();
+            let unknown = unknown.map_or_default(|unknown| unknown.to_string());
             return wrong(format!("{unknown}; PATH has no executable {program}"));
         }
         Err(error) => return wrong(format!("invalid URL: {error}")),

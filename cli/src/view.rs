@@ -62,9 +62,11 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
 /// `dfnode why --files`.
 async fn list_files(steer: &DaemonClient, question: ExplainDownload) -> Result<Exit, Failure> {
     let subject = steer.call(question).await?.download.subject;
-    let within = Some(subject.id.clone())
-        .filter(|_| subject.has_files)
-        .or(subject.within);
+    let within = if subject.has_files {
+        Some(subject.id)
+    } else {
+        subject.within
+    };
     let Some(within) = within else {
         return Err(Failure::usage(format!(
             "{} was downloaded by itself, and has no files; leave out --files",

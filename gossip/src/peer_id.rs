@@ -61,7 +61,7 @@ impl FromStr for PeerId {
         if digits.len() != 2 * bytes.len() {
             return Err(ParsePeerIdError);
         }
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
             *byte = (nibble(pair[0])? << 4) | nibble(pair[1])?;
         }
         Ok(Self(bytes))

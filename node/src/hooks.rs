@@ -121,7 +121,7 @@ impl<'a> Hooks<'a> {
 
     /// What this host has promised to keep.
     pub fn holds(self) -> Vec<Hold> {
-        self.store().map(|store| store.holds()).unwrap_or_default()
+        self.store().map_or_default(|store| store.holds())
     }
 
     /// Makes or replaces a hold, and returns when it is on the disk. It checks no quota.

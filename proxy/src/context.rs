@@ -131,7 +131,7 @@ impl ProxyContext {
         ca: Option<Ca>,
         drain: Arc<Drain>,
     ) -> Result<Self, TrustError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = dfnode_http::crypto_provider();
         let counts = match main {
             Some(main) => (Arc::clone(&main.stats), Arc::clone(&main.bypasses)),
             None => (

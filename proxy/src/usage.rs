@@ -176,10 +176,7 @@ impl Accounts {
             return Account::default();
         };
         let mut all = lock(&self.0);
-        let account = all
-            .remove(&uid)
-            .map(|(_, account)| account)
-            .unwrap_or_default();
+        let account = all.remove(&uid).map_or_default(|(_, account)| account);
         if all.len() >= MAX_USERS
             && let Some((&oldest, _)) = all.iter().min_by_key(|(_, (used, _))| *used)
         {

@@ -4,7 +4,6 @@
 // Its tests are in the suite e2e, so `cargo test --lib` need not compile it again.
 #![cfg(not(test))]
 #![expect(
-    clippy::unwrap_used,
     clippy::unwrap_in_result,
     clippy::disallowed_methods,
     clippy::print_stderr,

@@ -81,7 +81,5 @@ pub(crate) fn strings(item: Option<&Item>) -> Vec<&str> {
 /// Returns the entries of a table in the file's order.
 pub(crate) fn entries(item: Option<&Item>) -> Vec<(&str, &Item)> {
     let table = item.and_then(Item::as_table_like);
-    table
-        .map(|table| table.iter().collect())
-        .unwrap_or_default()
+    table.map_or_default(|table| table.iter().collect())
 }

@@ -32,12 +32,9 @@ impl HostsFile {
         let name = |path: &PathBuf| path.display().to_string();
         let pair = |certificate: &PathBuf| -> Array {
             let key = Some(certificate.with_extension("key")).filter(|key| host.has(key));
-            [
-                name(certificate),
-                key.as_ref().map(name).unwrap_or_default(),
-            ]
-            .into_iter()
-            .collect()
+            [name(certificate), key.as_ref().map_or_default(name)]
+                .into_iter()
+                .collect()
         };
         let authorities: Array = host.list(folder, ".crt").iter().map(name).collect();
         let clients: Array = host.list(folder, ".cert").iter().map(pair).collect();

@@ -47,7 +47,7 @@ pub(crate) fn check(host: &Host, plan: &mut Plan) {
 
 fn list<'a>(table: Option<&'a Value>, key: &str) -> std::slice::Iter<'a, Value> {
     let items = table.and_then(|table| table.get(key)?.as_array());
-    items.map(|items| items.iter()).unwrap_or_default()
+    items.map_or_default(|items| items.iter())
 }
 
 fn first_of(table: &Value, keys: [&str; 2]) -> Option<String> {

@@ -91,9 +91,7 @@ impl Service {
             return vec![word];
         };
         let setting = self.variables.0.get(name.trim_matches(['{', '}']));
-        setting
-            .map(|setting| words(&setting.value))
-            .unwrap_or_default()
+        setting.map_or_default(|setting| words(&setting.value))
     }
 
     /// Returns the command that restarts the daemon with changed settings.

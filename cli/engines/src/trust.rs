@@ -60,10 +60,7 @@ impl Store {
 
     /// Returns the shell command that installs a certificate.
     pub fn manual_command(&self, certificate: &Path) -> String {
-        let update = self
-            .update
-            .map(|update| format!(" && {update}"))
-            .unwrap_or_default();
+        let update = self.update.map_or_default(|update| format!(" && {update}"));
         format!(
             "cp {} {}{update}",
             certificate.display(),

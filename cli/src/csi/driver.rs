@@ -199,7 +199,7 @@ impl Driver {
         loop {
             let earlier = std::mem::take(&mut unmounted);
             let listed = self.ask(&ListVolumes {}).await;
-            for path in listed.map(|(_, all)| all).unwrap_or_default() {
+            for path in listed.map_or_default(|(_, all)| all) {
                 let Ok(claim) = self.claim(&path) else {
                     continue;
                 };

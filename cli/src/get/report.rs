@@ -277,7 +277,7 @@ impl Report {
 
     fn age(&self) -> String {
         let words = |seconds| format!("; last checked with the source {seconds} s ago");
-        self.confirmed_seconds_ago.map(words).unwrap_or_default()
+        self.confirmed_seconds_ago.map_or_default(words)
     }
 }
 

@@ -102,11 +102,7 @@ pub(super) fn with_options(header: &[String], options: &GetOptions) -> Result<Fe
     request.headers = headers(header)?;
     check_header_count(&request.headers)?;
     continue_trace(&mut request);
-    request.filter = options
-        .filter
-        .clone()
-        .map(|filter| filter.0)
-        .unwrap_or_default();
+    request.filter = options.filter.clone().map_or_default(|filter| filter.0);
     request.tag = options.tag.clone().unwrap_or_default();
     request.max_age = options.max_age.map(|span| span.0);
     request.local_limit = options.local_limit.as_ref().map(|rate| rate.bytes.get());

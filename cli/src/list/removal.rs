@@ -157,9 +157,7 @@ pub(super) async fn remove_here(
     };
     let own = HostRemoval::of(&reply.removed);
     if own == HostRemoval::default() {
-        let hint = folder_hint(target, &[])
-            .map(|it| format!(" ({it})"))
-            .unwrap_or_default();
+        let hint = folder_hint(target, &[]).map_or_default(|it| format!(" ({it})"));
         let what = anyhow!(
             "nothing that you may remove on this host matches {target}{hint}; `dfnode ls` lists what is cached"
         );

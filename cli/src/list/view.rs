@@ -152,7 +152,7 @@ fn peer_row(peer: &PeerView, host: Option<&Host>) -> [String; 12] {
         peer.rtt.map_or_else(|| "-".to_owned(), millis),
         size(peer.bytes_down),
         size(peer.bytes_up),
-        host.map(Host::label_list).unwrap_or_default(),
+        host.map_or_default(Host::label_list),
         peer.reason.clone().unwrap_or_default(),
     ]
 }

@@ -281,5 +281,5 @@ async fn start(args: &ApplyArgs, pin: &JobArgs, wish: StartWishedPin) -> Result<
 /// The name of a pin, without a login or a query.
 fn name_of(pin: &JobArgs) -> String {
     let target = pin.names.concat().parse::<Target>();
-    target.map(|it| it.to_string()).unwrap_or_default()
+    target.map_or_default(|it| it.to_string())
 }

@@ -192,9 +192,7 @@ fn list(jobs: &[JobView], is_all: bool) -> String {
             format!("{}/{}", job.ready, job.wanted),
         );
         let version = job.names.first().and_then(|name| job.versions.get(name));
-        let version = version
-            .map(|it| format!(" ({})", Meaning::shown(it)))
-            .unwrap_or_default();
+        let version = version.map_or_default(|it| format!(" ({})", Meaning::shown(it)));
         let mark = if job.unconfirmed { ", unconfirmed" } else { "" };
         let what = format!("{} on {}{version}{mark}", progress::name(job), job.place);
         [

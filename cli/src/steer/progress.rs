@@ -86,9 +86,7 @@ pub(super) fn summary(job: &JobView) -> String {
     }
     let all = u128::from(job.bytes) * wanted as u128;
     let percent = (u128::from(job.done_bytes) * 100).checked_div(all);
-    let done = percent
-        .map(|percent| format!(", {} %", percent.min(100)))
-        .unwrap_or_default();
+    let done = percent.map_or_default(|percent| format!(", {} %", percent.min(100)));
     let mut parts = vec![format!("{ready} of {wanted} hosts ready{done}")];
     parts.extend(job.forecast.iter().map(|it| {
         // A rate limit of the node may be what slows that transfer.

@@ -49,9 +49,7 @@ pub fn of_warning(warning: &Warning, has_peers: bool) -> Finding {
 
 /// The finding for a download from `server` that has been `idle`. Its words have no figure, so that equal ones merge.
 pub(crate) fn of_stall(server: &str, reason: Option<WaitReason>, idle: Duration) -> Finding {
-    let wait = reason
-        .map(|it| format!("; it is waiting for {it}"))
-        .unwrap_or_default();
+    let wait = reason.map_or_default(|it| format!("; it is waiting for {it}"));
     let sentence = format!("a download from {server} has made no progress for over a minute{wait}");
     Finding {
         amount: 1,

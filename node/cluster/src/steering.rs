@@ -138,7 +138,7 @@ impl Steering {
                 ]
                 .concat()
             };
-            parts.upgrade().map(all).unwrap_or_default()
+            parts.upgrade().map_or_default(all)
         }
     }
 

@@ -148,8 +148,7 @@ pub(crate) fn key_of_place(place: &HubPath) -> String {
             .at(&place.revision, path)
             .url()
             .as_ref()
-            .map(plain)
-            .unwrap_or_default()
+            .map_or_default(plain)
     };
     let (top, whole) = (url(""), url(&place.path));
     let mut key = top.trim_end_matches('/').to_owned();

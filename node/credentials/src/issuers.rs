@@ -42,7 +42,7 @@ pub(crate) fn describe(request: &Request<Bytes>, response: &Response<Bytes>) -> 
         &String::from_utf8_lossy(response.body()),
         &sent,
     );
-    let reason = reason.map(|it| format!(" ({it})")).unwrap_or_default();
+    let reason = reason.map_or_default(|it| format!(" ({it})"));
     let host = request.uri().host().unwrap_or_default();
     format!(
         "{host} answered with status {}{reason}",

@@ -240,25 +240,20 @@ async fn google(
             chain.build().provide_credential(context).await?
         }
     };
-    let token = match found.map(|found| (found.token, found.service_account)) {
-        Some((None, Some(account))) => {
-            let mut provider =
-                ServiceAccountTokenCredentialProvider::new(account).with_scope(GOOGLE_SCOPE);
-            let text = file
-                .and_then(|file| environment::read(file).ok())
-                .unwrap_or_default();
-            let fields: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-            if let Some(uri) = fields["token_uri"].as_str() {
+    let without_token = found.as_ref().filter(|it| !it.has_token());
+    let found = match without_token.and_then(|it| it.service_account()) {
+        Some(account) => {
+            let mut provider = ServiceAccountTokenCredentialProvider::new(account.clone())
+                .with_scope(GOOGLE_SCOPE);
+            if let Some(uri) = account.token_uri().filter(|_| file.is_some()) {
                 provider = provider.with_token_uri(uri)?;
             }
-            provider
-                .provide_credential(context)
-                .await?
-                .and_then(|found| found.token)
+            provider.provide_credential(context).await?
         }
-        found => found.and_then(|(token, _)| token),
+        None => found,
     };
-    Ok(token.and_then(|token| Some((bearer(Some(token.access_token))?, token.expires_at))))
+    let token = found.as_ref().and_then(|it| it.token());
+    Ok(token.and_then(|it| Some((bearer(Some(it.access_token().to_owned()))?, it.expires_at()))))
 }
 
 async fn azure(asks_metadata: bool, context: &Context) -> Result<Option<Found>, Error> {

@@ -376,6 +376,7 @@ async fn start(
 
 impl Connection {
     /// Sends a request with an absolute URI. The error includes the request if none of it was sent.
+    #[expect(clippy::result_large_err, reason = "the response is as large")]
     async fn send(
         &mut self,
         mut request: Request<Body>,

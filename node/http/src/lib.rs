@@ -60,7 +60,7 @@ pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii,
 pub use self::refusals::{CallerRoots, LoginAttempt, RefusalListener};
 pub use self::resume::{Resume, RetryPolicy};
 pub use self::tls::system_store::system_roots;
-pub use self::tls::trust::{OWN_CA_NAME, TrustError, trusting};
+pub use self::tls::trust::{OWN_CA_NAME, TrustError, crypto_provider, trusting};
 pub use self::tls::{TlsError, TlsTrust};
 pub use self::upstream_health::{Incident, Incidents, Occurrences, OutageReason, Wait};
 pub use self::via::Via;

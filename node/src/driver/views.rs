@@ -93,9 +93,7 @@ impl Views<'_> {
                 || Vec::from_iter(self.mesh.departures().addr_of(peer)),
                 |member| member.addrs.clone(),
             ),
-            zone: member
-                .map(|member| member.labels.zone.to_string())
-                .unwrap_or_default(),
+            zone: member.map_or_default(|member| member.labels.zone.to_string()),
             state: if member.is_some() { "alive" } else { "down" }.to_owned(),
             isolated: reason.is_some(),
             reason: reason.map(|reason| reason.as_str().to_owned()),

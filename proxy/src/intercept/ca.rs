@@ -13,8 +13,8 @@ use dfnode_node::ambient;
 use dfnode_node::outbound::OWN_CA_NAME;
 use dfnode_node::{service_user, trusted_path};
 use rcgen::{
-    BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType,
     SerialNumber,
 };
 use rustls::pki_types::pem::PemObject as _;
@@ -66,9 +66,7 @@ pub enum CaError {
 
 /// The certificate authority.
 pub struct Ca {
-    key: KeyPair,
-    /// A copy of the CA certificate with the same name and key, used for signing.
-    issuer: Certificate,
+    issuer: Issuer<'static, KeyPair>,
     der: CertificateDer<'static>,
     pem: String,
 }
@@ -134,8 +132,7 @@ impl Ca {
         let key = KeyPair::from_pem(&key).map_err(|error| damaged(&key_path, error.to_string()))?;
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(|error| damaged(&path, error.to_string()))?;
-        let issuer = issuer(&key)?;
-        let spki = key.public_key_der();
+        let spki = key.subject_public_key_info();
         if !der.windows(spki.len()).any(|window| window == spki) {
             return Err(damaged(
                 &path,
@@ -143,8 +140,7 @@ impl Ca {
             ));
         }
         Ok(Some(Self {
-            key,
-            issuer,
+            issuer: Issuer::new(ca_params(&key), key),
             der,
             pem,
         }))
@@ -159,18 +155,18 @@ impl Ca {
             return Ok(ca);
         }
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(crypto)?;
-        let issuer = issuer(&key)?;
+        let params = ca_params(&key);
+        let certificate = params.self_signed(&key).map_err(crypto)?;
         write(&Self::key_path(data), key.serialize_pem().as_bytes(), 0o600)?;
         write(
             &Self::certificate_path(data),
-            issuer.pem().as_bytes(),
+            certificate.pem().as_bytes(),
             0o644,
         )?;
         Ok(Self {
-            der: issuer.der().clone(),
-            pem: issuer.pem(),
-            key,
-            issuer,
+            issuer: Issuer::new(params, key),
+            der: certificate.der().clone(),
+            pem: certificate.pem(),
         })
     }
 
@@ -200,9 +196,7 @@ impl Ca {
         params.serial_number = Some(serial());
         (params.not_before, params.not_after) = validity(LEAF_DAYS);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(crypto)?;
-        let signed = params
-            .signed_by(&key, &self.issuer, &self.key)
-            .map_err(crypto)?;
+        let signed = params.signed_by(&key, &self.issuer).map_err(crypto)?;
         Ok(Leaf {
             chain: vec![signed.der().clone(), self.der.clone()],
             key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der())),
@@ -224,17 +218,17 @@ pub(crate) struct Leaf {
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
-/// Builds the CA certificate. The key determines all of its fields except the dates.
-fn issuer(key: &KeyPair) -> Result<Certificate, CaError> {
+/// The fields of the CA certificate. The key determines all of them except the dates.
+fn ca_params(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    let mark = blake3::hash(&key.public_key_der()).to_hex();
+    let mark = blake3::hash(&key.subject_public_key_info()).to_hex();
     let name = format!("{OWN_CA_NAME} {}", &mark[..8]);
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     (params.not_before, params.not_after) = validity(CA_DAYS);
-    params.self_signed(key).map_err(crypto)
+    params
 }
 
 fn validity(days: i64) -> (OffsetDateTime, OffsetDateTime) {
@@ -348,7 +342,7 @@ mod tests {
         roots
             .add(CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap())
             .unwrap();
-        let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+        let provider = dfnode_http::crypto_provider();
         let verifier = rustls::client::WebPkiServerVerifier::builder_with_provider(
             std::sync::Arc::new(roots),
             provider,

@@ -19,7 +19,7 @@ use hyper::header::{
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -35,8 +35,7 @@ const MARK: (&str, &str) = ("docker-distribution-api-version", "registry/2.0");
 
 /// A stand-in for a public CA, trusted by every test host.
 pub(crate) struct PublicCa {
-    certificate: rcgen::Certificate,
-    key: KeyPair,
+    issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
 impl PublicCa {
@@ -48,25 +47,22 @@ impl PublicCa {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         Self {
-            certificate: params.self_signed(&key).unwrap(),
-            key,
+            issuer: CertifiedIssuer::self_signed(params, key).unwrap(),
         }
     }
 
     pub(crate) fn pem(&self) -> Vec<u8> {
-        self.certificate.pem().into_bytes()
+        self.issuer.pem().into_bytes()
     }
 
     pub(crate) fn acceptor(&self, wants_certificate: bool) -> TlsAcceptor {
         let params =
             CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()]).unwrap();
         let key = KeyPair::generate().unwrap();
-        let leaf = params
-            .signed_by(&key, &self.certificate, &self.key)
-            .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let leaf = params.signed_by(&key, &self.issuer).unwrap();
+        let provider = dfnode_http::crypto_provider();
         let mut roots = RootCertStore::empty();
-        roots.add(self.certificate.der().clone()).unwrap();
+        roots.add(self.issuer.der().clone()).unwrap();
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
         let verifier = if wants_certificate {

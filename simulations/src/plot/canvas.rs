@@ -2,14 +2,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use plotters::coord::Shift;
 use plotters::drawing::{DrawingArea, DrawingAreaErrorKind, IntoDrawingArea as _};
 use plotters::prelude::SVGBackend;
 use plotters::style::WHITE;
 use resvg::tiny_skia::{Pixmap, Transform};
-use resvg::usvg::{self, fontdb};
+use resvg::usvg::{self, Font, FontData, FontKey, FontResolver};
 
 use super::PlotError;
 
@@ -20,7 +19,6 @@ pub(super) const FONT: &str = "sans-serif";
 
 /// The font is bundled so that PNGs do not depend on the installed fonts.
 const FONT_DATA: &[u8] = include_bytes!("../../fonts/DejaVuSans-latin.ttf");
-const FAMILY: &str = "DejaVu Sans";
 
 pub(super) type Canvas<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 pub(super) type DrawError = DrawingAreaErrorKind<io::Error>;
@@ -52,15 +50,30 @@ pub(super) fn write(
     store("png", &png)
 }
 
+/// Sets all text in the bundled font.
+struct BundledFont;
+
+impl FontResolver for BundledFont {
+    fn select_font(&self, _: &Font) -> Option<FontKey> {
+        Some(FontKey(0))
+    }
+
+    fn select_fallback(&self, _: char, _: &Font, _: &[FontKey]) -> Option<FontKey> {
+        None
+    }
+
+    fn load(&self, _: FontKey) -> Option<FontData> {
+        Some(FontData::new(FONT_DATA, 0))
+    }
+}
+
 fn render(svg: &str) -> Result<Vec<u8>, String> {
-    let mut fonts = fontdb::Database::new();
-    fonts.load_font_data(FONT_DATA.to_vec());
-    fonts.set_sans_serif_family(FAMILY);
-    let options = usvg::Options {
-        fontdb: Arc::new(fonts),
-        ..usvg::Options::default()
+    let resolvers = usvg::Resolvers {
+        font: &BundledFont,
+        ..usvg::Resolvers::default()
     };
-    let tree = usvg::Tree::from_str(svg, &options).map_err(|error| error.to_string())?;
+    let tree = usvg::Tree::from_str(svg, &usvg::Options::default(), &resolvers)
+        .map_err(|error| error.to_string())?;
     let mut pixels = Pixmap::new(SIZE.0, SIZE.1).ok_or("the image size is zero")?;
     resvg::render(&tree, Transform::identity(), &mut pixels.as_mut());
     pixels.encode_png().map_err(|error| error.to_string())

@@ -245,7 +245,7 @@ impl World<'_> {
         self.add_link(host, to);
         self.report.links[host] += 1;
         let dial = self.hosts[host].dials.remove(&to);
-        let mut messages = dial.map(|dial| dial.waiting).unwrap_or_default();
+        let mut messages = dial.map_or_default(|dial| dial.waiting);
         messages.push_front(PeerMessage::File(FileMessage::Supported));
         for message in messages {
             self.send_on_link(host, to, message.bytes(), message);

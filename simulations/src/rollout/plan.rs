@@ -84,7 +84,7 @@ impl Rollout {
     }
 
     pub(super) fn zone_of(&self, host: usize) -> Zone {
-        self.sites.map(|it| it.label(host)).unwrap_or_default()
+        self.sites.map_or_default(|it| it.label(host))
     }
 }
 

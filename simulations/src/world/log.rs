@@ -5,10 +5,7 @@ use std::ops::Range;
 use dfnode_tracker::{Extent, Holds, Message, Outcome};
 
 fn runs(holds: &Holds, blocks: Option<u32>) -> Vec<Range<u32>> {
-    holds
-        .unpack(blocks)
-        .map(|set| set.runs())
-        .unwrap_or_default()
+    holds.unpack(blocks).map_or_default(|set| set.runs())
 }
 
 pub(super) fn extent(extent: &Extent) -> String {

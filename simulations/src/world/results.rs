@@ -68,7 +68,7 @@ impl World {
             longest_burst: self.longest_burst,
             violations: self.violations,
             log: self.log,
-            samples: self.sampler.map(Sampler::into_samples).unwrap_or_default(),
+            samples: self.sampler.map_or_default(Sampler::into_samples),
             virtual_s: Duration::from_micros(last_end.saturating_sub(self.first_start))
                 .as_secs_f64(),
             events: self.events,

@@ -2,11 +2,7 @@
 //!
 //! It depends on no other crate, so that any crate's tests can use it.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stderr,
-    reason = "only tests run this"
-)]
+#![expect(clippy::print_stderr, reason = "only tests run this")]
 
 pub mod corpus;
 pub mod forced;

@@ -4,12 +4,14 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose, SanType};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, KeyUsagePurpose,
+    SanType,
+};
 
 /// Signs the certificates of the lab's servers. Every host with a private root trusts it.
 pub struct Authority {
-    certificate: rcgen::Certificate,
-    key: KeyPair,
+    issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
 }
 
@@ -29,17 +31,15 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let name = &mut params.distinguished_name;
         name.push(DnType::CommonName, "dfnode lab internet authority");
-        let certificate = params.self_signed(&key).unwrap();
         Self {
-            certificate,
-            key,
+            issuer: CertifiedIssuer::self_signed(params, key).unwrap(),
             dir: dir.to_owned(),
         }
     }
 
     /// Its own certificate.
     pub fn pem(&self) -> String {
-        self.certificate.pem()
+        self.issuer.pem()
     }
 
     /// A certificate for `names` and `addresses`, in files called `file`.
@@ -50,9 +50,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let addresses = addresses.iter().map(|ip| SanType::IpAddress((*ip).into()));
         params.subject_alt_names.extend(addresses);
-        let leaf = params
-            .signed_by(&key, &self.certificate, &self.key)
-            .unwrap();
+        let leaf = params.signed_by(&key, &self.issuer).unwrap();
         let path = |ending: &str| self.dir.join(format!("{file}.{ending}"));
         fs::write(path("pem"), leaf.pem()).unwrap();
         fs::write(path("key"), key.serialize_pem()).unwrap();

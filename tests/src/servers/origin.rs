@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde::Deserialize;
 
 use crate::lab::{Host, Process, SOURCE_NAME, program};
@@ -182,9 +182,7 @@ pub fn count_copies(requests: &[Request], path: &str) -> Copies {
 
 /// Configures a single process, so that one kill stops the server. It writes only below `dir`.
 fn configuration(dir: &Path, bytes_per_sec: Option<u64>) -> String {
-    let limit = bytes_per_sec
-        .map(|rate| format!("limit_rate {rate};"))
-        .unwrap_or_default();
+    let limit = bytes_per_sec.map_or_default(|rate| format!("limit_rate {rate};"));
     let dir = dir.display();
     format!(
         r#"
@@ -254,10 +252,10 @@ fn write_certificates(dir: &Path) {
         params
             .distinguished_name
             .push(DnType::CommonName, format!("dfnode lab {authority}"));
-        let ca = params.self_signed(&ca_key).unwrap();
+        let ca = CertifiedIssuer::self_signed(params, ca_key).unwrap();
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new(vec![SOURCE_NAME.to_owned()]).unwrap();
-        let certificate = params.signed_by(&key, &ca, &ca_key).unwrap();
+        let certificate = params.signed_by(&key, &ca).unwrap();
         fs::write(dir.join(format!("{authority}.pem")), ca.pem()).unwrap();
         fs::write(dir.join(format!("{leaf}.pem")), certificate.pem()).unwrap();
         fs::write(dir.join(format!("{leaf}.key")), key.serialize_pem()).unwrap();

@@ -1,6 +1,5 @@
 //! Tests with several nodes in one process, on loopback, against a source that counts requests.
 
-#![expect(clippy::unwrap_used, reason = "test code")]
 #![expect(
     clippy::cast_precision_loss,
     reason = "what is compared is far below the 52 bits of a mantissa"

@@ -9,7 +9,6 @@
 //! Two nodes of one cluster, in this process, download small files again and again: alone, several at once, one beside
 //! the other. Each file and its server's responses follow from the seed and the case's number.
 #![expect(
-    clippy::unwrap_used,
     clippy::unwrap_in_result,
     clippy::disallowed_methods,
     clippy::print_stderr,

@@ -101,10 +101,10 @@ fn pins_follow_deaths_and_joins_but_not_restarts() {
     let mut expected = holders(&cluster, &base);
     assert_eq!(expected.len(), 3);
 
-    for index in 0..count {
-        cluster.nodes[index].stop();
-        cluster.nodes[index].start();
-        cluster.nodes[index].wait_for_hosts(count);
+    for node in &cluster.nodes[..count] {
+        node.stop();
+        node.start();
+        node.wait_for_hosts(count);
     }
     cluster.nodes[count].start();
     wait_until("the model on the new host", || {

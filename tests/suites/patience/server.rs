@@ -37,14 +37,17 @@ pub(crate) struct Tls {
 
 pub(crate) static TLS: LazyLock<Tls> = LazyLock::new(|| {
     let made = rcgen::generate_simple_self_signed(NAMES.map(String::from)).unwrap();
-    let key = PrivatePkcs8KeyDer::from(made.key_pair.serialize_der());
+    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let server = ServerConfig::builder()
+    let server = ServerConfig::builder_with_provider(dfnode_http::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![made.cert.der().clone()], key.into());
-    let client = ClientConfig::builder()
+    let client = ClientConfig::builder_with_provider(dfnode_http::crypto_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_root_certificates(roots)
         .with_no_client_auth();
     Tls {

@@ -67,7 +67,7 @@ impl Table {
         holders: &[PeerId],
     ) -> Vec<PeerRef> {
         let taker = self.registrants.get(&to);
-        let held = taker.map(|it| it.holds().clone()).unwrap_or_default();
+        let held = taker.map_or_default(|it| it.holds().clone());
         let asks_again = taker.is_some_and(|it| it.asks_again);
         // A stalled registrant also gets holders in other zones, because no gateway may be fetching its blocks.
         let waits = taker.is_some_and(|it| it.stalls(cx.now, cx.multiplier()));

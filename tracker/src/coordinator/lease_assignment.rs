@@ -109,7 +109,7 @@ impl Table {
             return false;
         };
         let known = self.registrants.get(peer);
-        let outside = known.map(|known| known.outside(meta)).unwrap_or_default();
+        let outside = known.map_or_default(|known| known.outside(meta));
         // A reader that wants nothing from the probe's piece reads only the response head.
         let left = outside.first_absent(first.reached()).0;
         let rest = first.run.end.saturating_sub(left);

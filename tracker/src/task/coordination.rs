@@ -24,7 +24,7 @@ impl Task {
         }
         self.registration.offers_relay = self.can_relay(cx);
         // Arriving blocks do not help a caller that waits for a ruling.
-        let gained = Some(self.last_progress(cx)).filter(|_| self.current);
+        let gained = self.current.then(|| self.last_progress(cx));
         let waiting = self.waits().then(|| gained.unwrap_or_default());
         let peers = interested.max(self.session.neighbour_count());
         match self.registration.handle_timeout(cx, waiting, peers) {

@@ -101,7 +101,7 @@ impl Task {
         head: &SourceHead,
     ) -> Option<ReadPlan> {
         let mut nonce = [0; 32];
-        for chunk in nonce.chunks_exact_mut(8) {
+        for chunk in nonce.as_chunks_mut::<8>().0 {
             chunk.copy_from_slice(&cx.rng.draw().to_le_bytes());
         }
         if self.is_race(lease) {

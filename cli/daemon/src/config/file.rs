@@ -36,8 +36,7 @@ pub fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf,
         Err(error) => {
             let hint = warnings::path(path)
                 .err()
-                .map(|hint| format!("; {hint}"))
-                .unwrap_or_default();
+                .map_or_default(|hint| format!("; {hint}"));
             faults.push(Failure::usage(format!("cannot read {name}: {error}{hint}")));
             None
         }

@@ -20,9 +20,7 @@ type Key<'a> = Spanned<DeString<'a>>;
 /// Returns the valid settings, and all mistakes in the order of their lines.
 pub(super) fn parse(text: &str) -> (NodeArgs, Vec<Mistake>) {
     let (text, mut mistakes) = without_syntax_errors(text);
-    let mut table = DeTable::parse(&text)
-        .map(Spanned::into_inner)
-        .unwrap_or_default();
+    let mut table = DeTable::parse(&text).map_or_default(Spanned::into_inner);
     if let Some(DeValue::Table(get)) = table.get_mut("get").map(Spanned::get_mut) {
         mistakes.extend(remove_invalid::<GetOptions>(get, &text));
     }

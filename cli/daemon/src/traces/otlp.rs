@@ -98,7 +98,7 @@ pub(super) fn encode(resource: &BTreeMap<String, String>, spans: Vec<traces::Spa
     let spans = spans.into_iter().map(|span| Span {
         trace: span.id.trace.into(),
         id: span.id.span.into(),
-        parent: span.parent.map(Vec::from).unwrap_or_default(),
+        parent: span.parent.map_or_default(Vec::from),
         name: span.name.to_owned(),
         kind: span.kind as i32,
         start_unix_nanos: nanos(span.began),

@@ -24,8 +24,7 @@ impl<'a> Planner<'a> {
         let config = Config::load(&context.host, installation)?;
         let owner = installation
             .distribution
-            .map(|name| format!(" of {name}"))
-            .unwrap_or_default();
+            .map_or_default(|name| format!(" of {name}"));
         let mut plan = Plan::new(&format!("containerd{owner}"), mode);
         plan.has_cri = config.has_cri();
         let socket = config.socket().filter(|path| path.starts_with('/'));

@@ -259,7 +259,7 @@ async fn run(
         .total
         .end((Clock::now() - started).as_secs_f64(), &Ok(Exit::Ok));
     let line = tally.total.line_of_many(tally.files, tally.unchanged);
-    progress.end(Some(&line).filter(|_| tally.files > 0).map(String::as_str));
+    progress.end((tally.files > 0).then_some(line.as_str()));
     for note in tally.notes.iter().filter(|_| options.quiet != Some(true)) {
         print::note(note);
     }

@@ -157,7 +157,7 @@ impl Waiter {
             let is_planted = |it: Metadata| !replacement::is_of_a_writer(&self.path(), &it);
             (!file.metadata().is_ok_and(is_planted)).then_some(false)
         } else {
-            self.judge(Some(&file).filter(|_| can.locks))
+            self.judge(can.locks.then_some(&file))
         };
         let _ = flock(&file, FlockOperation::Unlock);
         self.watched = Some(file);

@@ -246,7 +246,7 @@ impl ReadyRequest {
         reason: Option<String>,
         hub: Option<HubReply>,
     ) -> Failure {
-        let said = reason.as_deref().map(quoted).unwrap_or_default();
+        let said = reason.as_deref().map_or_default(quoted);
         let (url, error) = (&self.request.url, &failure.error);
         let upstream = hub_advice(url, self.auth.is_some(), hub);
         let explained = match (error.downcast_ref(), &self.login) {
@@ -323,7 +323,7 @@ fn hub_advice(url: &Url, has_token: bool, hub: Option<HubReply>) -> String {
     match hub {
         Some(Some(hub)) => {
             let vendor = HubPath::of(url).and_then(Result::ok);
-            let vendor = vendor.map(|it| it.endpoint).unwrap_or_default();
+            let vendor = vendor.map_or_default(|it| it.endpoint);
             format!(
                 "; a token for this node's upstream hub also needs {variable}={hub}; \
                  if that hub is a mirror, use {variable}={vendor}, or the node's setting {setting}"

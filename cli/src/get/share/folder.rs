@@ -208,7 +208,7 @@ impl Version<'_> {
             });
         }
         let bases = earlier.as_ref().or_else(|| target.present());
-        let bases = bases.map(|it| list.bases(it)).unwrap_or_default();
+        let bases = bases.map_or_default(|it| list.bases(it));
         let missing = target.begin(&list).map_err(unwritable)?;
         self.fill(&target, &list, &missing, &bases).await?;
         warn_of_kept(path, &target.switch(&list).map_err(unwritable)?);

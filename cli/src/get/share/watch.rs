@@ -144,7 +144,7 @@ impl Watcher<'_> {
         }
         let url = self.named.share.url();
         let label = versions[0].label.as_ref();
-        let label = label.map(|it| format!("@{it}")).unwrap_or_default();
+        let label = label.map_or_default(|it| format!("@{it}"));
         self.note(&format!("{url}{label} has arrived as version {address}"));
         run_command(self.args, *address, self.output).await;
         Ok(())

@@ -271,11 +271,7 @@ pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Ex
 pub(super) fn table(shares: &[ShareView]) -> String {
     let mut names = BTreeSet::new();
     let rows = shares.iter().map(|share| {
-        let label = share
-            .label
-            .as_ref()
-            .map(|it| format!("@{it}"))
-            .unwrap_or_default();
+        let label = share.label.as_ref().map_or_default(|it| format!("@{it}"));
         let is_newest = share.name.as_ref().is_some_and(|it| names.insert(it));
         let name = match (&share.image, &share.name) {
             (Some(image), _) if is_newest => image.split('@').take(1).collect(),

@@ -109,10 +109,7 @@ impl<'a> ShareUploader<'a> {
             is_folder: true,
             ..self.offer(&file, true, root).await?.address
         };
-        let mut bases = earlier
-            .map(|it| list.bases(it))
-            .unwrap_or_default()
-            .into_iter();
+        let mut bases = earlier.map_or_default(|it| list.bases(it)).into_iter();
         let part = |part: &Part| SharedPart {
             address: address.part(part.digest),
             base: bases.next().flatten().map(|digest| address.part(digest)),

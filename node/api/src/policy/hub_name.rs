@@ -55,7 +55,7 @@ impl HubName {
 
     /// Reads the `path` of `url` below a server that is known to be a hub.
     pub(super) fn at_hub(scheme: &'static str, path: &str, url: &Url) -> Option<Self> {
-        let decoded = Some(segments(path)).filter(|_| SCHEMES.contains(&scheme))?;
+        let decoded = SCHEMES.contains(&scheme).then(|| segments(path))?;
         let all: Vec<_> = decoded.iter().map(String::as_str).collect();
         let rest = match &all[..] {
             ["api", "v1", ..] => return Self::at_any_server(url),

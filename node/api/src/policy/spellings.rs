@@ -75,7 +75,7 @@ pub(super) fn of_request(url: &Url, commit: Option<&str>, servers: &[Server]) ->
         keys.extend(store_names(web, servers));
     }
     if let Some(name) = HubName::of_url(url) {
-        keys.extend(name.keys(&served.first().map(server).unwrap_or_default(), commit));
+        keys.extend(name.keys(&served.first().map_or_default(server), commit));
     }
     keys
 }

@@ -7,7 +7,8 @@ use proc_macro::TokenStream;
 use quote::{ToTokens as _, quote};
 use syn::visit_mut::{self, VisitMut};
 use syn::{
-    Ident, ItemFn, Lifetime, Receiver, ReturnType, TypeReference, parse_macro_input, parse_quote,
+    Ident, ItemFn, Lifetime, Receiver, ReceiverKind, ReturnType, TypeReference, parse_macro_input,
+    parse_quote,
 };
 
 /// Makes an async function without type parameters return a boxed future, so that its own crate compiles it. Otherwise
@@ -43,7 +44,7 @@ struct NameElided(Lifetime);
 
 impl VisitMut for NameElided {
     fn visit_receiver_mut(&mut self, receiver: &mut Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
+        if let ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert_with(|| self.0.clone());
         }
         visit_mut::visit_receiver_mut(self, receiver);

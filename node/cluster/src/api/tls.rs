@@ -6,9 +6,9 @@ use std::time::SystemTime;
 
 use dfnode_base::redact;
 use dfnode_base::{text, trusted_path};
+use dfnode_http::crypto_provider;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -36,7 +36,7 @@ struct Files {
 pub fn status_tls(certificate: &Path, key: &Path) -> Result<StatusTls, String> {
     let paths = [certificate.to_owned(), key.to_owned()];
     let loaded = Mutex::new((times_of(&paths), load(&paths)?));
-    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ServerConfig::builder_with_provider(crypto_provider());
     let builder = builder
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
@@ -70,7 +70,7 @@ fn load([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey>, String> 
             key.display()
         )
     })?;
-    let pair = CertifiedKey::from_der(chain, secret, &default_provider());
+    let pair = CertifiedKey::from_der(chain, secret, &crypto_provider());
     pair.map(Arc::new).map_err(|error| {
         format!(
             "{} does not fit {}: {error}",

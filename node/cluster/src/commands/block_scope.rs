@@ -37,7 +37,7 @@ impl Scope {
                     Some(Target::Share(url)) => url.join(".").ok(),
                     Some(_) | None => image.url().and_then(|it| it.join("..").ok()),
                 };
-                let all = all.map(String::from).unwrap_or_default();
+                let all = all.map_or_default(String::from);
                 Err(format!(
                     "write {image} for that tag, {all} for all tags, or https://{text} for a file"
                 ))
@@ -86,7 +86,7 @@ impl Scope {
 
     /// The web URLs of a store's object or folder, if its name has the endpoint.
     pub(super) fn web_rules(&self) -> Vec<String> {
-        let url = self.in_store().map(web_urls).unwrap_or_default();
+        let url = self.in_store().map_or_default(web_urls);
         url.iter()
             .filter_map(|it| block_rule(it.as_str()).ok())
             .collect()

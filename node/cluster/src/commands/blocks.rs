@@ -130,7 +130,7 @@ pub(super) async fn make(
     let mut block = Block {
         rule: scope.rule.clone(),
         reason: Some(printable(&request.reason)),
-        also: earlier.map(|it| it.also).unwrap_or_default(),
+        also: earlier.map_or_default(|it| it.also),
     };
     widen(&mut block, scope.web_rules());
     if let Some(target) = &scope.target

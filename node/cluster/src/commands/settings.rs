@@ -103,9 +103,7 @@ pub(crate) async fn set(
 
 /// The command that restores the `earlier` value of a key, or the hosts' defaults.
 fn way_back(key: &str, zone: Option<&str>, earlier: Option<String>) -> String {
-    let zone = zone
-        .map(|zone| format!(" --zone {}", quoted(zone)))
-        .unwrap_or_default();
+    let zone = zone.map_or_default(|zone| format!(" --zone {}", quoted(zone)));
     match earlier {
         Some(value) => format!("dfnode config set --cluster {key}={}{zone}", quoted(&value)),
         None => format!("dfnode config unset --cluster {key}{zone}"),

@@ -157,7 +157,7 @@ fn files_of(
         vec![first.clone()].into()
     } else {
         // An earlier state of a job's list has only files of that job.
-        outside.map(|it| it.files.clone()).unwrap_or_default()
+        outside.map_or_default(|it| it.files.clone())
     };
     (files, is_whole)
 }

@@ -457,8 +457,7 @@ pub(super) fn write_feed(jobs: &Jobs, id: u32, feed: &SourceProgress) -> Result<
 fn conclude(jobs: &Jobs, id: u32, feed: &SourceProgress) {
     let name = jobs
         .get(id)
-        .map(|job| job.name().for_node().clone())
-        .unwrap_or_default();
+        .map_or_default(|job| job.name().for_node().clone());
     match (&feed.error, &feed.end) {
         (Some(error), _) => warn!(job = id, "the job for {name} has failed: {error}"),
         (None, Some(end)) => info!(job = id, "{name} is ready on {} hosts", end.ready),

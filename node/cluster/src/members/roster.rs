@@ -255,8 +255,7 @@ impl Host {
         self.member
             .addrs
             .first()
-            .map(|addr| addr.ip().to_string())
-            .unwrap_or_default()
+            .map_or_default(|addr| addr.ip().to_string())
     }
 
     /// Whether `name` is its name, with or without a domain, one of its addresses, or its id.

@@ -64,11 +64,7 @@ pub(crate) async fn outcome(record: &RecordStore, entry: &Entry) -> Outcome {
     );
     let released = swept.wait_for(|all| all.get(key).is_none_or(|it| it.1.removed.in_use == 0));
     drop(timeout(RELEASE_TIMEOUT, released).await);
-    swept
-        .borrow()
-        .get(key)
-        .map(|it| it.1.clone())
-        .unwrap_or_default()
+    swept.borrow().get(key).map_or_default(|it| it.1.clone())
 }
 
 /// Keeps the node's policy current, and removes what it blocks.

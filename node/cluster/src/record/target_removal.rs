@@ -165,8 +165,7 @@ impl TargetRemoval {
         // The cache's URLs name no revision.
         let url = url.filter(|url| !url.query_pairs().any(|(name, _)| name == "revision"));
         let rule = url.and_then(|url| block_rule(url.as_str()).ok());
-        rule.map(|rule| node.hooks().policy().with_only(&rule))
-            .unwrap_or_default()
+        rule.map_or_default(|rule| node.hooks().policy().with_only(&rule))
     }
 
     /// The target's tasks among `all`. It has files in these `packs`.

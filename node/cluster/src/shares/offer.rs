@@ -301,8 +301,7 @@ async fn copy(
     let versions = batch
         .name
         .as_ref()
-        .map(|name| versions_of(jobs, name))
-        .unwrap_or_default();
+        .map_or_default(|name| versions_of(jobs, name));
     let ids: Vec<_> = versions.iter().map(|(job, _)| job.id).collect();
     check_fit(shares, bytes, batch, &ids).await?;
     let failed =

@@ -206,8 +206,7 @@ async fn make_way(
     let earlier = new
         .name
         .as_ref()
-        .map(|name| jobs::shares::versions_of(jobs, name))
-        .unwrap_or_default();
+        .map_or_default(|name| jobs::shares::versions_of(jobs, name));
     let mut spare = versions::spare(shares, &earlier).await;
     spare.retain(|it| !new.repeats(&it.share));
     let mut spare = spare.into_iter();

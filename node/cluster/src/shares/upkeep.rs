@@ -26,10 +26,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 
 pub(super) fn start(shares: &Arc<Shares>) {
     let hooks = shares.jobs.cx.node.hooks();
-    let mut tasks = hooks
-        .store()
-        .map(|store| store.references())
-        .unwrap_or_default();
+    let mut tasks = hooks.store().map_or_default(|store| store.references());
     for hold in hooks.holds().iter().filter(|it| it.kind == HoldKind::Share) {
         tasks.extend(hold.tasks.iter());
     }

@@ -177,7 +177,7 @@ pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<Droppabl
 
 /// Logs that a version has ended for room on `host`, and returns the sentence for its user.
 pub(super) fn tell(old: &Share, host: &str) -> String {
-    let name = old.name.as_ref().map(Name::to_string).unwrap_or_default();
+    let name = old.name.as_ref().map_or_default(Name::to_string);
     let note = format!(
         "ended the earlier version {} of {name} to make room on {host}",
         old.address
@@ -218,7 +218,7 @@ pub(super) async fn make_room(
     bytes: u64,
 ) -> Result<Option<String>, Error> {
     let jobs = &shares.jobs;
-    let versions = name.map(|name| versions_of(jobs, name)).unwrap_or_default();
+    let versions = name.map_or_default(|name| versions_of(jobs, name));
     let mut spare = spare(shares, &versions).await;
     spare.retain(|it| (it.job.asking_host, it.share.uid) == (jobs.cx.node.peer(), uid));
     // The newest version has no successor yet.

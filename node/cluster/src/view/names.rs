@@ -96,7 +96,7 @@ impl Address {
 
     /// The row of a file that the catalogue does not know. A repository's bare name would mean its tag `latest`.
     pub(super) fn group(&self) -> (String, Kind) {
-        let above = |path| self.url.join(path).map(String::from).unwrap_or_default();
+        let above = |path| self.url.join(path).map_or_default(String::from);
         match self.target() {
             Target::Image(_) => (above(".."), Kind::Image),
             Target::Share(_) => (self.name(), Kind::Share),

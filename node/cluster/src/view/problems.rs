@@ -241,7 +241,7 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
         .clone()
         .filter(|(at, _)| at.elapsed() < SILENCE_MEMORY);
     let mut summary = Summary {
-        silent: silent.map(|(_, hosts)| hosts).unwrap_or_default(),
+        silent: silent.map_or_default(|(_, hosts)| hosts),
         distances: sites::own_report(view),
         ..Summary::default()
     };

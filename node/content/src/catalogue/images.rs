@@ -303,8 +303,7 @@ pub(super) fn tasks_of(name: &ImageName) -> Vec<TaskId> {
     name.url()
         .as_ref()
         .and_then(tasks_at)
-        .map(Vec::from)
-        .unwrap_or_default()
+        .map_or_default(Vec::from)
 }
 
 /// `name` with its digest, if that is known.

@@ -197,8 +197,7 @@ fn item_of(folder: &str, request: &Fetch, hub: Option<&HubPath>, listed: &Listed
         tasks: request
             .filter(|_| !is_folder)
             .as_ref()
-            .map(tasks_of)
-            .unwrap_or_default(),
+            .map_or_default(tasks_of),
         // Stores refuse every range of an empty object, so the cache may never get it.
         is_optional: listed.length == Some(0) && !is_folder,
         outdated: None,
@@ -227,9 +226,7 @@ pub(super) fn source_of(url: &Url) -> String {
     let named = url
         .query_pairs()
         .find(|(name, _)| name == "endpoint" && !is_web(url));
-    named
-        .map(|(_, endpoint)| endpoint.into_owned())
-        .unwrap_or_default()
+    named.map_or_default(|(_, endpoint)| endpoint.into_owned())
 }
 
 fn witness(user: Option<u32>, request: &Fetch) -> Provenance {

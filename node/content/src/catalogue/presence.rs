@@ -186,7 +186,7 @@ async fn has_file(node: &Handle, who: Principal, url: &Url) -> bool {
             return true;
         }
     }
-    let blobs = visible(node, who, tasks_at(url).map(Vec::from).unwrap_or_default()).await;
+    let blobs = visible(node, who, tasks_at(url).map_or_default(Vec::from)).await;
     blobs
         .iter()
         .any(|it| it.complete && it.url.starts_with(&plain(url)))

@@ -100,7 +100,7 @@ impl Asker {
         target: &Target,
         lacking: &[TaskId],
     ) -> (Presence, Vec<TaskId>) {
-        let (mut key, mut is_commit) = (target.url().map(key_of_url).unwrap_or_default(), false);
+        let (mut key, mut is_commit) = (target.url().map_or_default(key_of_url), false);
         if let Some(place) = target.place() {
             let branches = disk.named(&key_of_place(&place.at(&place.revision, "")));
             let commit = branches

@@ -282,7 +282,7 @@ async fn note_each(
         let closure = closures
             .get(&closed(sighting))
             .and_then(|it| it.youngest.as_ref());
-        let closure = closure.map(RefusalAge::of).unwrap_or_default();
+        let closure = closure.map_or_default(RefusalAge::of);
         judging.push(judge(registries, origin, sighting, found, closure, deadline).boxed());
     }
     let judged = stream::iter(judging).buffered(MAX_QUESTIONS);
@@ -413,7 +413,7 @@ async fn judge(
         let is_public = access == Access::Given;
         let is_told = is_public || is_for_all;
         let record = Record {
-            content: Some(content).filter(|_| is_told || !withdraws),
+            content: (is_told || !withdraws).then_some(content),
             public_in: is_public.then(|| place.repository.clone()),
             is_checked: access != Access::Unknown,
         };

@@ -44,7 +44,7 @@ pub(super) fn wait_for(request: &Request<()>) -> Wait {
         _ => return usual,
     };
     let came = request.extensions().get::<ArrivalTime>();
-    let waited = came.map(|came| came.0.elapsed()).unwrap_or_default();
+    let waited = came.map_or_default(|came| came.0.elapsed());
     let left = Wait::PATIENT.before(timeout).after(waited);
     Wait {
         silence: usual.silence.min(left.silence),

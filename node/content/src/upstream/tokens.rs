@@ -108,8 +108,7 @@ impl Tokens {
         field(request.method().as_str().as_bytes());
         let path = request.uri().path_and_query();
         field(
-            path.map(hyper::http::uri::PathAndQuery::as_str)
-                .unwrap_or_default()
+            path.map_or_default(hyper::http::uri::PathAndQuery::as_str)
                 .as_bytes(),
         );
         field(request.body());

@@ -75,11 +75,20 @@ pub(crate) fn read_all<'a>(
     Ok(all)
 }
 
+/// The cryptography of every TLS connection but those between nodes.
+#[expect(
+    deprecated,
+    reason = "only aws-lc has post-quantum algorithms: see docs/internals/decisions.md"
+)]
+pub fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 /// Like [`trusting`], with parsed certificates.
 pub(crate) fn trusting_named(
     named: Vec<CertificateDer<'static>>,
 ) -> Result<ClientConfig, TrustError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let verifier = Verifier::new(named, Arc::clone(&provider));
     let mut tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
@@ -247,7 +256,7 @@ mod tests {
         reason = "what is wrong with the test itself is no result"
     )]
     fn verify(named: &[u8], shown: &[u8], name: &str) -> Result<(), Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let verifier = Verifier::new(read_all([named]).expect("certificates"), provider);
         let shown = CertificateDer::from_pem_slice(shown).expect("a certificate");
         let name = ServerName::try_from(name).expect("a name");

@@ -74,7 +74,7 @@ impl<T> Controller<T> {
 
     /// How long a cold cache may take to reach `offset`, if it has to share its own link.
     pub(super) fn time_to_reach(&self, now: Instant, offset: u64) -> Duration {
-        let rate = Some(self.rates.guess() / 2).filter(|_| self.is_cold(now));
+        let rate = self.is_cold(now).then(|| self.rates.guess() / 2);
         let seconds = rate.and_then(|rate| offset.checked_div(rate));
         Duration::from_secs(seconds.unwrap_or(0)).min(COLD_CACHE_TIME)
     }

@@ -68,11 +68,11 @@ pub(crate) async fn send(
         headers,
         has_left_origin,
     } = start.clone();
-    let (backend, signer) = (signer.backend, Some(signer).filter(|_| !has_left_origin));
+    let (backend, signer) = (signer.backend, (!has_left_origin).then_some(signer));
     let has_credential = signer.is_some_and(|it| it.auth.is_some()) || has_user_info(&url);
     let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, has_credential);
     let mut hops = Vec::new();
-    let has_stand_in = recipient.request.has_stand_in();
+    let may_serve_stale = recipient.request.may_serve_stale();
     loop {
         let host = host_of(chain.url());
         let mut headers = chain.headers();

@@ -78,9 +78,7 @@ impl ResumableRead {
     /// The URLs that the request for the last head or confirmation was redirected to.
     pub fn redirects(&self) -> Vec<Url> {
         let response = self.response.as_ref();
-        response
-            .map(|attempt| attempt.read.redirects())
-            .unwrap_or_default()
+        response.map_or_default(|attempt| attempt.read.redirects())
     }
 
     /// Waits for the next step. Must not be called after the end or an error.

@@ -44,7 +44,7 @@ impl WaitingCaller {
 
     fn authority(&self) -> String {
         let content = self.request.content.as_ref();
-        content.map(|it| it.authority.clone()).unwrap_or_default()
+        content.map_or_default(|it| it.authority.clone())
     }
 }
 

@@ -131,7 +131,7 @@ impl HubCheck {
 async fn check(context: Context, task: TaskId, request: Arc<Fetch>, meta: Meta) -> Verdict {
     /// The time in which the loop learns of a lost block.
     const PAUSE: Duration = Duration::from_millis(50);
-    let mut hasher = request.expected().map(Expected::hasher).unwrap_or_default();
+    let mut hasher = request.expected().map_or_default(Expected::hasher);
     for block in (0..meta.layout.blocks().unwrap_or(0)).map(BlockIndex) {
         let bytes = match context.store.read(task, meta.version, block).await {
             Ok(bytes) => bytes,

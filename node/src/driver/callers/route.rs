@@ -183,9 +183,7 @@ impl Callers {
         let reader = self.context.store.reader(task);
         let held = self.context.store.held(task).map(|held| held.byte_runs());
         let progress = self.context.store.progress(task);
-        let had = progress
-            .map(|progress| progress.borrow().byte_runs())
-            .unwrap_or_default();
+        let had = progress.map_or_default(|progress| progress.borrow().byte_runs());
         let audit = Audit::new(
             self.context.clone(),
             task,

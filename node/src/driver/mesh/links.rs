@@ -316,8 +316,7 @@ impl Mesh {
         let said = self
             .gossip
             .member(peer)
-            .map(|member| member.addrs.clone())
-            .unwrap_or_default();
+            .map_or_default(|member| member.addrs.clone());
         let mut addrs: Vec<SocketAddr> = Vec::new();
         for addr in heard.into_iter().flatten().chain(hint).chain(said) {
             if !addrs.contains(&addr) {

@@ -173,10 +173,7 @@ fn wrong_digest(entry: &Entry) -> GetError {
         Some((wanted.to_string(), got.to_string()))
     });
     let (expected, got) = pair.unwrap_or_else(|| {
-        let wanted = expected
-            .first()
-            .map(ToString::to_string)
-            .unwrap_or_default();
+        let wanted = expected.first().map_or_default(ToString::to_string);
         (wanted, "another".to_owned())
     });
     GetError::DigestMismatch { expected, got }

@@ -45,8 +45,7 @@ impl Tasks {
             .context
             .store
             .held(task)
-            .map(|it| it.written)
-            .unwrap_or_default();
+            .map_or_default(|it| it.written);
         here.unite(&early.blocks.keys().copied().collect());
         let streams = entry.requests.values().filter(|it| takes_stream(it));
         let needed: Vec<u32> = streams
@@ -91,10 +90,7 @@ impl Tasks {
             return false;
         }
         if entry.window.is_none() {
-            let stored = store
-                .held(task)
-                .map(|held| held.written)
-                .unwrap_or_default();
+            let stored = store.held(task).map_or_default(|held| held.written);
             if !machines.tracker.open_window(now, &task, &stored) {
                 return false;
             }

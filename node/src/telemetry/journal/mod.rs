@@ -152,7 +152,7 @@ impl Journal {
             if noted.batch.is_none() {
                 noted.batch = state.batches.infer(request, &noted);
             }
-            *running.pack.lock() = request.pack().map(Arc::downgrade).unwrap_or_default();
+            *running.pack.lock() = request.pack().map_or_default(Arc::downgrade);
         }
     }
 

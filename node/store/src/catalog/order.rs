@@ -118,7 +118,7 @@ impl Catalog {
 
     pub(crate) fn standing(&self, task: TaskId) -> EvictionClass {
         let slot = self.slots.get(&task);
-        slot.map(|it| it.standing).unwrap_or_default()
+        slot.map_or_default(|it| it.standing)
     }
 
     pub(crate) fn set_standing(&mut self, task: TaskId, standing: EvictionClass) {

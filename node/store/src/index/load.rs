@@ -25,10 +25,7 @@ pub(super) fn load(database: &Database) -> Result<Loaded, IndexError> {
         let (key, record) = row?;
         let task = TaskId::from_bytes(*key.value());
         let holds = have.get(key.value())?;
-        let holds = holds
-            .as_ref()
-            .map(redb::AccessGuard::value)
-            .unwrap_or_default();
+        let holds = holds.as_ref().map_or_default(redb::AccessGuard::value);
         let mut batches = Vec::new();
         for row in signed.range((key.value(), 0)..=(key.value(), u64::MAX))? {
             let (key, record) = row?;

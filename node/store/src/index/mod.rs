@@ -14,7 +14,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use dfnode_base::disk::is_full;
 use dfnode_base::private_file;
 use dfnode_tracker::{BlockSet, Holds, SignedBatch, TaskId};
-use redb::{ReadableDatabase, StorageError, TableDefinition, WriteTransaction};
+use redb::backends::FileBackend;
+use redb::{ReadableDatabase, ReadableTable as _, StorageError, TableDefinition, WriteTransaction};
 use tracing::warn;
 
 use self::database::Database;
@@ -164,7 +165,10 @@ impl IndexError {
         // `PreviousIo` does not reveal the original cause.
         !matches!(
             error.as_ref(),
-            redb::Error::PreviousIo | redb::Error::DatabaseAlreadyOpen
+            redb::Error::PreviousIo
+                | redb::Error::DatabaseAlreadyOpen
+                | redb::Error::LockProtocolMismatch
+                | redb::Error::Unsupported
         )
     }
 }
@@ -257,7 +261,7 @@ fn open_database(path: &Path) -> Result<Database, IndexError> {
             } else {
                 SPARE_PAGE_CACHE_BYTES
             })
-            .create_file(file)
+            .create_with_backend(FileBackend::new(file))
             .map(Database::from)?;
         if !has_tables(&database) {
             let transaction = begin(&database)?;

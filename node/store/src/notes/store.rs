@@ -222,7 +222,7 @@ impl NoteStore {
         self.change(|pages| {
             for (id, mut entry) in entries {
                 let had = pages.own.get(&id);
-                entry.label = had.map(|had| had.label.clone()).unwrap_or_default();
+                entry.label = had.map_or_default(|had| had.label.clone());
                 // A job has an empty note, a content proof, for each large file.
                 if adopts
                     && !entry.text.is_empty()

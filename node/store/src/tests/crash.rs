@@ -188,7 +188,7 @@ async fn write_until_killed() {
     fill(&store, task(1), &meta, 1).await;
     store.flush().await;
     fs::write(Path::new(&folder).join("flushed"), "").unwrap();
-    for seed in 2_u8.. {
+    for seed in 2..=u8::MAX {
         fill(&store, task(seed), &meta, u64::from(seed)).await;
     }
 }

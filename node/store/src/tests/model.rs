@@ -225,8 +225,7 @@ fn assert_found(found: &[StoredTask], model: &BTreeMap<u8, Model>) {
                     blocks,
                     begun: model
                         .get(&number)
-                        .map(|model| model.begun.clone())
-                        .unwrap_or_default(),
+                        .map_or_default(|model| model.begun.clone()),
                     batches: found.batches.len(),
                     complete: found.complete,
                 },

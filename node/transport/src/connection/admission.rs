@@ -194,7 +194,12 @@ pub(crate) fn hello(me: LocalPeer<'_>, session: &[u8; 32], peer: PeerId) -> [u8;
     let mut bytes = [0; HELLO_BYTES];
     bytes[0] = VERSION;
     bytes[1..9].copy_from_slice(&me.start);
-    for (field, key) in bytes[9..].chunks_exact_mut(32).zip(proof_keys(me.keys)) {
+    for (field, key) in bytes[9..]
+        .as_chunks_mut::<32>()
+        .0
+        .iter_mut()
+        .zip(proof_keys(me.keys))
+    {
         let proof = proof(&key, session, Role::Dialler, me.start, me.peer, peer);
         field.copy_from_slice(proof.as_bytes());
     }
@@ -210,7 +215,11 @@ pub(crate) fn check_hello(
     let (start, proofs) = split(hello)?;
     let matched = proof_keys(me.keys).find(|key| {
         let expected = proof(key, session, Role::Dialler, start, peer, me.peer);
-        proofs.chunks_exact(32).any(|offered| expected == *offered)
+        proofs
+            .as_chunks::<32>()
+            .0
+            .iter()
+            .any(|offered| expected == *offered)
     });
     let key = matched.ok_or(AdmissionError::WrongClusterKey)?;
     let mine = proof(&key, session, Role::Acceptor, me.start, me.peer, peer);

@@ -6,6 +6,7 @@
 
 use dfnode_gossip::PeerId;
 use ed25519_dalek::{Signature, VerifyingKey};
+use rcgen::PublicKeyData as _;
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{CertificateError, SignatureScheme};
@@ -83,7 +84,7 @@ impl<'a> NodeCertificate<'a> {
 
 /// The extension by which `identity` declares `key` its own.
 fn endorsement(identity: &Identity, key: &rcgen::KeyPair) -> rcgen::CustomExtension {
-    let signature = identity.sign(&[SIGNED_PREFIX, &key.public_key_der()].concat());
+    let signature = identity.sign(&[SIGNED_PREFIX, &key.subject_public_key_info()].concat());
     let peer = identity.peer();
     let value = [BEFORE_KEY, peer.as_bytes(), BEFORE_SIGNATURE, &signature].concat();
     let mut extension = rcgen::CustomExtension::from_oid_content(&EXTENSION_OID, value);

@@ -213,6 +213,10 @@ fn alpn(protocols: &[&str]) -> Vec<Vec<u8>> {
 }
 
 /// Prefers AES-128, which is the cheapest cipher with hardware support.
+#[expect(
+    deprecated,
+    reason = "only aws-lc has post-quantum algorithms: see docs/internals/decisions.md"
+)]
 fn provider() -> CryptoProvider {
     use ring::{cipher_suite as suite, kx_group as group};
     CryptoProvider {

@@ -54,7 +54,7 @@ impl Remembered {
         let found = others.iter().position(is_ours);
         let ours = Section {
             cluster: id(keys.current()),
-            ..found.map(|at| others.remove(at)).unwrap_or_default()
+            ..found.map_or_default(|at| others.remove(at))
         };
         others.truncate(MAX_CLUSTERS - 1);
         Self { path, ours, others }
@@ -63,7 +63,7 @@ impl Remembered {
     /// The addresses of this cluster's members, or else those of the last cluster, whose key may have been replaced.
     pub fn addrs(&self) -> Vec<SocketAddr> {
         let known = self.sections().find(|section| !section.addrs.is_empty());
-        known.map(|known| known.addrs.clone()).unwrap_or_default()
+        known.map_or_default(|known| known.addrs.clone())
     }
 
     /// The targets through which the node joined this cluster.

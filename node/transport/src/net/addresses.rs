@@ -123,6 +123,7 @@ mod tests {
             index: None,
             oper_status: if_addrs::IfOperStatus::Up,
             is_p2p: false,
+            mac_addr: None,
         }
     }
 

@@ -114,7 +114,7 @@ impl FailoverBody {
         }
         let named = source.get.content.as_ref().map(|it| it.digest.clone());
         let store = source.shared.node.hooks().store();
-        let mut handover = store.map(|it| it.handover()).unwrap_or_default();
+        let mut handover = store.map_or_default(|it| it.handover());
         handover.read_from(node.task());
         Self {
             handover,

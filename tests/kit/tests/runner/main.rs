@@ -1,5 +1,4 @@
 //! The runner's verdicts on the suite in `sample.rs`, and the queue that runners share.
-#![expect(clippy::unwrap_used, reason = "test code")]
 
 use std::env;
 use std::fs::{self, File};

@@ -38,6 +38,7 @@ pub(super) struct ImageStore(Storage);
 pub(super) fn tls(certificate: &Path, key: &Path) -> ServerConfig {
     let certificate = CertificateDer::from_pem_file(certificate).unwrap();
     let key = PrivateKeyDer::from_pem_file(key).unwrap();
+    #[expect(deprecated, reason = "dfnode has no other provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -182,7 +182,7 @@ fn an_https_proxy_carries_requests_and_tunnels() {
         let [certificate, key] =
             ["squid.pem", "squid.key"].map(|name| scene.host(PROXIED).dir().join(name));
         fs::write(&certificate, issued.cert.pem()).unwrap();
-        fs::write(&key, issued.key_pair.serialize_pem()).unwrap();
+        fs::write(&key, issued.signing_key.serialize_pem()).unwrap();
         let (certificate, key) = (certificate.display(), key.display());
         let port = format!("https_port 3129 tls-cert={certificate} tls-key={key}");
         let _squid = squid::start(scene.host(PROXIED), &port);

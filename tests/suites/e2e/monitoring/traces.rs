@@ -114,13 +114,7 @@ fn one_trace_has_spans_from_three_nodes() {
 }
 
 fn start_collector(host: &Host) -> Option<Process> {
-    let python = tools_folder()
-        .join("chart/lib")
-        .read_dir()
-        .ok()?
-        .next()?
-        .ok()?;
-    let rotel = python.path().join("site-packages/rotel/rotel-agent");
+    let rotel = tools_folder().join("rotel/rotel/rotel-agent");
     let mut command = host.command(rotel.canonicalize().ok()?);
     command.args(
         "start --exporter blackhole --debug-log traces --debug-log-verbosity detailed".split(' '),

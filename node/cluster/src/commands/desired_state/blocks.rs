@@ -41,7 +41,7 @@ pub(super) async fn add(
         lines = [vec![done.written.what], done.notes].concat();
     }
     let common: Option<Block> = record.lock().get(&key_of(&rule)).and_then(|it| it.value());
-    let also = common.map(|it| it.also).unwrap_or_default();
+    let also = common.map_or_default(|it| it.also);
     let own = draft(
         owners_key(&rule, owner),
         Some(&Block { rule, reason, also }),

@@ -159,7 +159,7 @@ fn private_warning(key: &str, target: &Target, obstacle: Option<&str>) -> String
         }
         Target::File(_) | Target::Folder(_) | Target::Model(_) | Target::Share(_) => None,
     };
-    let advice = advice.map(|it| format!("; {it}")).unwrap_or_default();
+    let advice = advice.map_or_default(|it| format!("; {it}"));
     // The cluster may have a file's version from a download without credentials, which makes it public.
     let risk = if matches!(target, Target::File(_)) && !is_at_hub {
         "is read with credentials, so it might not"
@@ -310,8 +310,7 @@ async fn add(
         if files.is_empty() {
             let but = skipped
                 .next()
-                .map(|it| format!("; skipped {it}"))
-                .unwrap_or_default();
+                .map_or_default(|it| format!("; skipped {it}"));
             return Err(Error::NotFound(format!(
                 "{folder}/ has no matching file{but}"
             )));

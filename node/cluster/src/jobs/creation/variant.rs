@@ -50,8 +50,8 @@ pub(in crate::jobs) fn of(target: &Target, request: Option<&Fetch>) -> Variant {
     let own = Some(task).filter(|it| *it != task_at(url));
     Variant {
         rest,
-        endpoint: endpoint_of(url).map(|it| hash(&it)).unwrap_or_default(),
-        request: own.map(|it| hash(&it.to_string())).unwrap_or_default(),
+        endpoint: endpoint_of(url).map_or_default(|it| hash(&it)),
+        request: own.map_or_default(|it| hash(&it.to_string())),
     }
 }
 

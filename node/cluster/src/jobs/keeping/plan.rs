@@ -221,9 +221,7 @@ mod tests {
             unix_ms: 0,
             members: MemberReports::default(),
             began,
-            inherited: &since_restart
-                .map(|_| all.keys().copied().collect())
-                .unwrap_or_default(),
+            inherited: &since_restart.map_or_default(|_| all.keys().copied().collect()),
             has_unclaimed: false,
             cache: Cache {
                 space: Space::fixed(100),

@@ -65,7 +65,7 @@ impl<'a> Batch<'a> {
         self.change(|state| {
             state.totals.files = files as u64;
             // A web server's folder may name no lengths.
-            state.totals.bytes = Some(job.bytes).filter(|_| job.is_listed || job.feed.bytes > 0);
+            state.totals.bytes = (job.is_listed || job.feed.bytes > 0).then_some(job.bytes);
         });
     }
 

@@ -130,7 +130,7 @@ fn copy_for_older(record: &RecordStore, job: &str, files: &[File]) -> Result<Vec
     let older = roster.all().find(|host| host.needs_lists_in_record());
     Err(Error::Failed(format!(
         "the cluster's record has no room for the list of files, which the older release on {} needs there; upgrade all hosts, or end large {budget}",
-        older.map(Host::name).unwrap_or_default()
+        older.map_or_default(Host::name)
     )))
 }
 

@@ -126,9 +126,7 @@ pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<Entry> {
     };
     let groups_of = |it: &Record, address: Option<&Address>| {
         let known = it.task.zip(address);
-        known
-            .map(|(task, it)| index.groups_of(task, it))
-            .unwrap_or_default()
+        known.map_or_default(|(task, it)| index.groups_of(task, it))
     };
     let mut pulls = Pulls::new();
     for record in &records {

@@ -131,7 +131,7 @@ impl HostDownloads {
                 };
                 let error = record.errors_for(self.who).pop();
                 found.push(Finding {
-                    detail: error.map(|(_, text)| text.into()).unwrap_or_default(),
+                    detail: error.map_or_default(|(_, text)| text.into()),
                     amount,
                     since_unix_ms: Some(record.began_unix_ms),
                     download: download(),

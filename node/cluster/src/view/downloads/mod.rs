@@ -187,9 +187,9 @@ impl HostDownloads {
         if let Some(held) = held {
             let run = run.get_or_insert_with(|| self.holder(&held));
             let map = |length| downloads::map_of(&held.runs, length);
-            run.map = held.length.map(map).unwrap_or_default();
+            run.map = held.length.map_or_default(map);
         }
-        summary.spread = run.map(Spread::of).unwrap_or_default();
+        summary.spread = run.map_or_default(Spread::of);
     }
 
     fn holder(&self, held: &CachedRanges) -> Run {

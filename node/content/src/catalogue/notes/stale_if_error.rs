@@ -181,6 +181,7 @@ impl Notes {
         }
     }
 
+    #[expect(clippy::result_large_err, reason = "the other answer is a file too")]
     async fn ask_file(
         self: &Arc<Self>,
         request: &Fetch,
@@ -385,8 +386,7 @@ async fn recall_file(
     let meaning = recalled
         .meaning
         .as_ref()
-        .map(|it| format!("; {it}"))
-        .unwrap_or_default();
+        .map_or_default(|it| format!("; {it}"));
     warn!(
         model = repository.place.repository,
         file = repository.place.path,

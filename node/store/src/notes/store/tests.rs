@@ -13,7 +13,7 @@ fn note(text: &str, seconds: u64, travels: bool) -> Note {
 }
 
 fn text(note: Option<Note>) -> String {
-    note.map(|note| note.text).unwrap_or_default()
+    note.map_or_default(|note| note.text)
 }
 
 #[test]

@@ -143,7 +143,10 @@ impl Packets {
         let mut query = Message::new(0, MessageType::Query, OpCode::Query);
         query.add_query(Query::query(service.clone(), RecordType::PTR));
         let texts = own.iter().map(|addr| format!("{ADDR_KEY}{addr}"));
-        let texts = RData::TXT(TXT::new(texts.take(MAX_ADDRS).collect()));
+        let texts = RData::TXT(
+            TXT::try_new(texts.take(MAX_ADDRS).map(String::into_bytes))
+                .map_err(|error| error.to_string())?,
+        );
         let pointer = RData::PTR(PTR(instance.clone()));
         let mut response = Message::response(0, OpCode::Query);
         response.metadata.authoritative = true;

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BackgroundSession, BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem,
-    FopenFlags, Generation, INodeNo, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr,
+    BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr,
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
-    ReplyWrite, Request, TimeOrNow, WriteFlags,
+    ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 
 use super::platter::{DiskModel, Node, to_usize};
@@ -129,8 +129,8 @@ fn answer_attributes(reply: ReplyAttr, found: Result<FileAttr, Errno>) {
     }
 }
 
-fn owner(request: &Request) -> (u32, u32) {
-    (request.uid(), request.gid())
+fn new_node(kind: FileType, mode: Mode, owner: Owner) -> Node {
+    Node::new(kind, mode.bits().into(), (owner.uid, owner.gid))
 }
 
 impl Filesystem for Service {
@@ -147,22 +147,20 @@ impl Filesystem for Service {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        wanted: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr {
+            mode,
+            uid,
+            gid,
+            size,
+            ..
+        } = wanted;
         let changed = self.on(ino, |node| {
-            node.mode = mode.unwrap_or(node.mode);
+            node.mode = mode.map_or(node.mode, |it| it.bits().into());
             node.owner = (uid.unwrap_or(node.owner.0), gid.unwrap_or(node.owner.1));
             if let Some(size) = size {
                 node.set_length(size);
@@ -174,47 +172,49 @@ impl Filesystem for Service {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = if mode & 0o170_000 == 0o140_000 {
-            FileType::Socket
-        } else {
-            FileType::RegularFile
-        };
-        let node = Node::new(kind, mode, owner(request));
-        answer_entry(reply, self.make(parent, name, node));
+        answer_entry(reply, self.make(parent, name, new_node(kind, mode, owner)));
     }
 
     fn mkdir(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let node = Node::new(FileType::Directory, mode, owner(request));
+        let node = new_node(FileType::Directory, mode, owner);
         answer_entry(reply, self.make(parent, name, node));
     }
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let node = Node::new(FileType::RegularFile, mode, owner(request));
+        let node = new_node(FileType::RegularFile, mode, owner);
         match self.make(parent, name, node) {
             Ok(new) => reply.created(
                 &ZERO_TTL,
@@ -260,6 +260,7 @@ impl Filesystem for Service {
         newparent: INodeNo,
         newname: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let mut platter = lock(&self.0);
@@ -274,7 +275,7 @@ impl Filesystem for Service {
         answer(reply, renamed);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.on(ino, |_| ()) {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO),
             Err(error) => reply.error(error),

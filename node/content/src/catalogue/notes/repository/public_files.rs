@@ -237,7 +237,7 @@ impl Repository {
         let items = &listing.tree.items;
         let files = (0..items.len()).filter(|at| !items[*at].path.ends_with('/'));
         let files = files.collect();
-        let folder = Some(&listing.place).filter(|_| has_login && !listing.is_single());
+        let folder = (has_login && !listing.is_single()).then_some(&listing.place);
         let mut survey = self.survey(listing, folder, files).await;
         survey.is_listed |= !has_login && !listing.is_single();
         survey

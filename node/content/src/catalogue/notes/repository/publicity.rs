@@ -136,7 +136,7 @@ impl Repository {
             return;
         }
         let mut asked =
-            Some(grant.asked).filter(|_| !grant.is_extended || !closures.may_have_refused(path));
+            (!grant.is_extended || !closures.may_have_refused(path)).then_some(grant.asked);
         if caller.has_credentials() {
             asked = Box::pin(self.find_public(&commit, closures)).await;
             closures = self.closures(Reach::Keepers).await;
