@@ -7,6 +7,8 @@ mod hub_choice;
 mod pinned_hubs;
 mod probe;
 mod retries;
+mod routing;
+mod supplied;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,13 +17,13 @@ use std::time::Duration;
 
 pub use dfnode_credentials::without_key_reason;
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
-use dfnode_source::caller_source::{CallerSource, FILE_SCHEME, Sharing};
+use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::{File, Hub, HubPath, Question};
 use dfnode_source::share::{Target, is_share};
-use dfnode_source::{Auth, Inspection, Page, Source, check_scheme, is_web, normalize};
+use dfnode_source::{Inspection, Page, Source};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use url::Url;
 
 pub use self::hub_choice::HubChoice;
@@ -30,15 +32,15 @@ pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
 pub use self::probe::{WithheldFile, files_of};
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{Waiter, ask_or_recall};
+use self::routing::at_endpoint_of;
+use self::supplied::{lacks_descriptor, supply};
 use crate::confinement::Confinement;
-use crate::get::{Caller, DownloadSender, Fetch, GetError, SourcePolicy};
+use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
 use crate::stale_if_error::{DescribedBy, Filters, Meaning, StaleIfError};
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
-/// How long a command that downloads nothing waits for the owner of a model.
-const OWNER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const ALONE: &str = "a share's name or folder needs a `dfnode get` of its own";
 
@@ -76,7 +78,7 @@ pub struct Sources {
     confinement: Confinement,
     own: OwnListeners,
     hubs: HubMemory,
-    stand_in: OnceLock<Weak<dyn StaleIfError>>,
+    stale_if_error: OnceLock<Weak<dyn StaleIfError>>,
 }
 
 const fn usage(what: String) -> GetError {
@@ -93,18 +95,18 @@ impl Sources {
             confinement: Confinement::default(),
             own: OwnListeners::default(),
             hubs: HubMemory::new(),
-            stand_in: OnceLock::new(),
+            stale_if_error: OnceLock::new(),
         }
     }
 
-    /// Sends the questions to hubs and folders through `stand_in`. Only the first call has an effect.
-    pub fn set_stale_if_error(&self, stand_in: Weak<dyn StaleIfError>) {
-        let _ = self.stand_in.set(stand_in);
+    /// Sends the questions to hubs and folders through `stale_if_error`. Only the first call has an effect.
+    pub fn set_stale_if_error(&self, stale_if_error: Weak<dyn StaleIfError>) {
+        let _ = self.stale_if_error.set(stale_if_error);
     }
 
-    fn stand_in(&self, request: &Fetch) -> Option<Arc<dyn StaleIfError>> {
-        let stand_in = self.stand_in.get()?.upgrade();
-        stand_in.filter(|_| request.source != SourcePolicy::Only)
+    fn stale_if_error(&self, request: &Fetch) -> Option<Arc<dyn StaleIfError>> {
+        let stale_if_error = self.stale_if_error.get()?.upgrade();
+        stale_if_error.filter(|_| request.source != SourcePolicy::Only)
     }
 
     /// The listeners of this node's proxy.
@@ -174,7 +176,7 @@ impl Sources {
         let ask = |failures| {
             let (request, place) = (&request, &place);
             async move {
-                let Some(stand_in) = self.stand_in(request) else {
+                let Some(stale_if_error) = self.stale_if_error(request) else {
                     return Ok((
                         (
                             self.describe(request, place, question).await?,
@@ -184,7 +186,7 @@ impl Sources {
                     ));
                 };
                 ask_or_recall(request, failures, |it| {
-                    Arc::clone(&stand_in).file(it, place, question)
+                    Arc::clone(&stale_if_error).file(it, place, question)
                 })
                 .await
             }
@@ -279,8 +281,10 @@ impl Sources {
         let page = waiter
             .retry(|failures| async move {
                 let _turn = self.listings.acquire().await;
-                if let Some(stand_in) = self.stand_in(request).filter(|_| cursor.is_none()) {
-                    let ask = |it| Arc::clone(&stand_in).first_page(it);
+                if let Some(stale_if_error) =
+                    self.stale_if_error(request).filter(|_| cursor.is_none())
+                {
+                    let ask = |it| Arc::clone(&stale_if_error).first_page(it);
                     return Ok(ask_or_recall(request, failures, ask).await?.0);
                 }
                 let read = request.for_source(Extent::Probe, Vec::new());
@@ -315,11 +319,12 @@ impl Sources {
     /// See [`StaleIfError::renew_access`]. The request has been [directed](Self::directed).
     #[dfnode_base::compiled_once]
     pub async fn renew_access(&self, request: &Fetch) -> bool {
-        let (Some(stand_in), Some(Ok(place))) = (self.stand_in(request), HubPath::of(&request.url))
+        let (Some(stale_if_error), Some(Ok(place))) =
+            (self.stale_if_error(request), HubPath::of(&request.url))
         else {
             return false;
         };
-        request.has_credentials() && stand_in.renew_access(request, &place).await == Ok(true)
+        request.has_credentials() && stale_if_error.renew_access(request, &place).await == Ok(true)
     }
 
     /// See [`StaleIfError::recall`].
@@ -337,25 +342,11 @@ impl Sources {
             .await
             .ok()?;
         let (page, meaning) = self
-            .stand_in(&request)?
+            .stale_if_error(&request)?
             .recall(&request, filters)
             .await
             .ok()?;
         Some((at_endpoint_of(named.as_ref(), page).ok()?, meaning))
-    }
-
-    /// A request of the local user `uid` with the server and the credential that the node gives it.
-    #[dfnode_base::compiled_once]
-    pub async fn directed(
-        &self,
-        settings: SourceSettings,
-        uid: u32,
-        mut request: Fetch,
-    ) -> Option<Fetch> {
-        self.direct(&settings, uid, &mut request, &Waiter::PATIENT)
-            .await
-            .ok()?;
-        Some(request)
     }
 
     /// The reason with which a store or hub has just answered this request of the local user `uid` with `status`.
@@ -380,127 +371,6 @@ impl Sources {
         self.source
             .reason(&request.for_source(Extent::Probe, Vec::new()), status)
     }
-
-    /// The URL that names the task of `url`, or `url` itself if that is malformed.
-    #[dfnode_base::compiled_once]
-    pub async fn name(&self, settings: SourceSettings, url: &Url) -> Url {
-        let upstream = self.upstream(&settings, url);
-        let url = upstream.as_ref().unwrap_or(url);
-        let applied = self.keys.apply(&settings.keys, url, User::Nobody).await;
-        let url = applied.map_or_else(|_| url.clone(), |(url, _)| url);
-        self.own.behind(&url).await.unwrap_or(url)
-    }
-
-    /// `url` with the full name of its model, if it lacks an owner and the notes or the hub know one. The hub is that of
-    /// the URL, or else the proxy's. With a final slash the name may be an owner's, so no hub is asked.
-    #[dfnode_base::compiled_once]
-    pub async fn with_owner(&self, settings: SourceSettings, url: &Url) -> Option<Url> {
-        HubPath::of(url)?.ok().filter(|place| !place.has_owner())?;
-        let mut place = HubPath::of(&self.name(settings, url).await)?.ok()?;
-        if !url.query_pairs().any(|(name, _)| name == "endpoint") {
-            place.endpoint = self.own.hugging_face().unwrap_or(place.endpoint);
-        }
-        let mut request = Fetch::new(place.url().ok()?);
-        request.source = SourcePolicy::Never;
-        let mut full = self.find_owner(&request, &place).await.ok().flatten();
-        if full.is_none() && !url.path().ends_with('/') {
-            request.source = SourcePolicy::Auto;
-            let asking = timeout(OWNER_TIMEOUT, self.find_owner(&request, &place));
-            full = asking.await.ok()?.ok()?;
-        }
-        let mut full = full?.url().ok()?;
-        full.set_query(url.query());
-        if HubPath::of(&full)?.ok()?.revision != place.revision {
-            full.query_pairs_mut()
-                .append_pair("revision", &place.revision);
-        }
-        Some(full)
-    }
-
-    async fn find_owner(
-        &self,
-        request: &Fetch,
-        place: &HubPath,
-    ) -> Result<Option<HubPath>, SourceFailure> {
-        match self.stand_in(request) {
-            Some(stand_in) => stand_in.with_owner(request, place).await,
-            None if request.source == SourcePolicy::Never => Ok(None),
-            None => {
-                let read = request.for_source(Extent::Probe, Vec::new());
-                self.source.with_owner(&read, place).await
-            }
-        }
-    }
-
-    /// Gives a request its server, its credential, and the full name of its model. If it names this node's own endpoint
-    /// or none, it goes to the hub behind that, and the URL that it had is returned.
-    #[dfnode_base::compiled_once]
-    async fn direct(
-        &self,
-        settings: &SourceSettings,
-        uid: u32,
-        request: &mut Fetch,
-        waiter: &Waiter,
-    ) -> Result<Option<Url>, GetError> {
-        let bare = self.choose_hub(settings, request).await;
-        self.log_in(settings, uid, request).await?;
-        let behind = self.own.behind(&request.url).await;
-        // An allowlist was checked against the URL as the caller wrote it.
-        let behind = behind.filter(|_| request.allowlist().is_none());
-        let named = behind.map(|behind| std::mem::replace(&mut request.url, behind));
-        if named.is_some() {
-            self.log_in(settings, uid, request).await?;
-        }
-        if let Some(Ok(place)) = HubPath::of(&request.url)
-            && !place.has_owner()
-            && let Some(full) = waiter.retry(|_| self.find_owner(request, &place)).await?
-        {
-            request.url = full.url().map_err(usage)?;
-            self.log_in(settings, uid, request).await?;
-        }
-        Ok(bare.or(named))
-    }
-
-    /// Normalizes the URL, and gives a caller without a credential that of the node, if it may use one.
-    async fn log_in(
-        &self,
-        settings: &SourceSettings,
-        uid: u32,
-        request: &mut Fetch,
-    ) -> Result<(), GetError> {
-        check_scheme(&request.url).map_err(|unknown| usage(unknown.to_string()))?;
-        if request.auth().is_some() || is_web(&request.url) || uid == Caller::POD.uid {
-            request.url = normalize(&request.url).map_err(usage)?;
-            return Ok(());
-        }
-        let applied = self
-            .keys
-            .apply(&settings.keys, &request.url, User::Local(uid));
-        let (url, auth) = applied.await.map_err(usage)?;
-        request.url = url;
-        if let Some(auth) = auth {
-            // A header could turn the request into another, and the caller's roots could vouch for another server.
-            request.headers.clear();
-            request.cacert = None;
-            *request = request.clone().with_node_key(auth);
-        }
-        Ok(())
-    }
-}
-
-/// Moves a hub's page to the endpoint that the caller has `named`, because the caller gives its token only to that.
-fn at_endpoint_of(named: Option<&Url>, mut page: Page) -> Result<Page, GetError> {
-    if let Some(url) = named
-        && let Some(Ok(named)) = HubPath::of(url)
-    {
-        for entry in &mut page.entries {
-            if let Some(Ok(place)) = HubPath::of(&entry.url) {
-                let endpoint = named.endpoint.clone();
-                entry.url = HubPath { endpoint, ..place }.url_like(url).map_err(usage)?;
-            }
-        }
-    }
-    Ok(page)
 }
 
 /// Prepares the request for a shared file, or for the list of a shared folder.
@@ -515,78 +385,4 @@ fn share(mut request: Fetch) -> Result<Fetch, GetError> {
     request.url = address.url();
     (request.content, request.source) = (Some(address.content()), SourcePolicy::Never);
     Ok(request)
-}
-
-fn lacks_descriptor() -> GetError {
-    usage("a file:// request must come with the open file".to_owned())
-}
-
-/// Prepares a request that comes with the caller's file, or with the socket to its helper.
-async fn supply(mounts: Vec<PathBuf>, uid: u32, mut request: Fetch) -> Result<Fetch, GetError> {
-    let descriptor = Arc::clone(request.descriptor().ok_or_else(lacks_descriptor)?);
-    // Only the user's id may count as the credential.
-    request.headers.clear();
-    request.filter.clear();
-    let (supply, sharing) = match request.helper().map(PathBuf::from) {
-        None if request.url.scheme() == FILE_SCHEME => {
-            CallerSource::file(descriptor, &request.url, mounts).await?
-        }
-        Some(program) if check_scheme(&request.url).is_err() => {
-            // The caller runs the program, and so could send any bytes. Only the same user's downloads get them.
-            request.tag = format!("user-{uid}/{}", request.tag);
-            CallerSource::helper(descriptor, &request.url, program).await?
-        }
-        // Otherwise a caller could plant bytes under the URL of a server.
-        None | Some(_) => {
-            return Err(usage(format!(
-                "{}:// URLs take no descriptor",
-                request.url.scheme()
-            )));
-        }
-    };
-    let unshared = match sharing {
-        Sharing::Shared(version) => {
-            request.seen = version.map(|version| (version, Instant::now()));
-            None
-        }
-        Sharing::Unshared(_) if request.source == SourcePolicy::Never => {
-            return Err(GetError::NoSource);
-        }
-        Sharing::Unshared(why) => {
-            // Nothing that the node notes about this download may concern the shared task.
-            request.tag = format!("unshared/{}", request.tag);
-            request.source = SourcePolicy::Only;
-            Some(why)
-        }
-    };
-    Ok(request
-        .with_auth(Auth::LocalUser(uid))
-        .with_supply(supply, unshared))
-}
-
-#[cfg(test)]
-mod tests {
-    use dfnode_http::Routes;
-    use dfnode_source::SourceConfig;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn no_claim_replaces_a_files_descriptor() {
-        let routes = Arc::new(Routes::new(None, None, Vec::new()));
-        let source = Source::new(&SourceConfig::default()).unwrap();
-        let sources = Sources::new(source, Environment::of_process(routes, Vec::new()));
-        let settings = SourceSettings {
-            keys: BTreeMap::new(),
-            shared_mounts: vec!["/nas".into()],
-            max_age: Duration::ZERO,
-            hub_upstream_is_mirror: false,
-            modelscope_upstream_is_mirror: false,
-        };
-        let mut request = Fetch::new("file:///nas/secret".parse().unwrap());
-        request.headers = vec![(":user".to_owned(), "1000".to_owned())];
-        let (sender, _download) = crate::get::Download::channel();
-        let prepared = sources.prepare(settings, 1001, request, &sender).await;
-        assert_eq!(prepared.err(), Some(lacks_descriptor()));
-    }
 }

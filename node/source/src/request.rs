@@ -326,7 +326,7 @@ impl ReadRequest {
     }
 
     /// Whether this validates a version that the caller gets also if the source is down.
-    pub(crate) const fn has_stand_in(&self) -> bool {
+    pub(crate) const fn may_serve_stale(&self) -> bool {
         matches!(self.extent(), Extent::Validate { meta } if meta.public || self.is_authorized)
     }
 
@@ -334,7 +334,7 @@ impl ReadRequest {
     pub(crate) const fn urgency(&self) -> Urgency {
         match self.extent() {
             _ if self.role.is_optional() => Urgency::Optional,
-            _ if self.is_race || self.has_stand_in() => Urgency::Prompt,
+            _ if self.is_race || self.may_serve_stale() => Urgency::Prompt,
             Extent::Validate { .. } => Urgency::Question,
             Extent::Probe | Extent::Blocks { .. } => Urgency::Content,
         }

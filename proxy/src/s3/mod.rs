@@ -54,10 +54,10 @@ pub(crate) async fn serve(
     let url = object.url(None).filter(|_| request.method() == Method::GET);
     let is_latest = Read::of(&request).is_ok_and(|read| read.version.is_none());
     let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
-    let stand_in = StaleRequest::of(shared, origin, object, &request);
+    let stale = StaleRequest::of(shared, origin, object, &request);
     let answering = Box::pin(share_or_relay(shared, origin, object, request));
-    let answer = match &stand_in {
-        Some(stand_in) => match Box::pin(stand_in.unless_down(answering)).await {
+    let answer = match &stale {
+        Some(stale) => match Box::pin(stale.unless_down(answering)).await {
             ControlFlow::Break(cached) => return cached,
             ControlFlow::Continue(answer) => answer,
         },

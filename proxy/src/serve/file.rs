@@ -292,8 +292,8 @@ pub(crate) async fn relay_sparse(
     let Some(wanted) = placed.filter(|_| !error_response::is_left_to_the_client(&answer)) else {
         return answer;
     };
-    let stand_in = without_source(shared, origin, head(request), &get, wanted, Ok(class));
-    Box::pin(stand_in).await.unwrap_or(answer)
+    let stale = without_source(shared, origin, head(request), &get, wanted, Ok(class));
+    Box::pin(stale).await.unwrap_or(answer)
 }
 
 /// Remembers which version of a file a client gets, or forgets the last one if this one is unknown.

@@ -261,7 +261,7 @@ impl Embedded {
                 apply_live(&settings.values, &config, &handle).await;
                 let noting = TaskTracker::new();
                 let notes = Notes::new(handle.clone(), noting.clone(), CancellationToken::new());
-                notes.stand_in();
+                notes.attach_to_node();
                 dfnode_proxy::answer_without_proxy(&handle);
                 handle.hooks().start_answering();
                 let is_first = own_port == Some(node.listen_addr().port());

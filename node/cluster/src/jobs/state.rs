@@ -62,7 +62,7 @@ impl Jobs {
     pub(super) fn new(record: &Arc<RecordStore>, data: &Path) -> Self {
         let cx = &record.cx;
         let notes = Notes::new(cx.node.clone(), cx.tasks.clone(), cx.stop.clone());
-        notes.stand_in();
+        notes.attach_to_node();
         Self {
             notes,
             cx: Arc::clone(&record.cx),

@@ -169,7 +169,7 @@ impl RequestContext<'_> {
         outcome: Result<&ParsedResponse, &SourceFailure>,
     ) -> Option<Duration> {
         let request = self.recipient.request;
-        let repeats = request.repeats && !request.has_stand_in();
+        let repeats = request.repeats && !request.may_serve_stale();
         let named = outcome
             .ok()
             .and_then(|it| named_pause(it.response.headers()));

@@ -81,7 +81,7 @@ pub(crate) async fn send(
         let mut response = select! {
             biased;
             sent = client.send(method.clone(), chain.url(), &headers, signer) => sent?,
-            _ = client.outage_reason(chain.url(), Wait::PATIENT), if has_stand_in => {
+            _ = client.outage_reason(chain.url(), Wait::PATIENT), if may_serve_stale => {
                 return Err(transient(format!("{host} does not answer")));
             }
             () = sleep(patience.answer) => {

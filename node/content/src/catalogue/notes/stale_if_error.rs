@@ -86,7 +86,7 @@ pub(super) fn probe(request: &Fetch) -> ReadRequest {
 
 impl Notes {
     /// Makes these notes answer for the node's own callers, and hear of all refusals on this host, as long as they exist.
-    pub fn stand_in(self: &Arc<Self>) {
+    pub fn attach_to_node(self: &Arc<Self>) {
         let notes = Arc::downgrade(self);
         self.node.sources().set_stale_if_error(notes);
         let notes = Arc::downgrade(self);
