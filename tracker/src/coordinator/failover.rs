@@ -347,10 +347,7 @@ impl Table {
         self.role = Role::Active;
         self.probe_better_ranks(cx);
         self.leases.touch_all(cx.now);
-        for peer in self.registrants.wanting() {
-            let lease = self.next_lease(cx, limits, peer);
-            self.welcome(cx, peer, 0, lease, &[]);
-        }
+        self.welcome_waiting(cx, limits, None);
         self.open_borders(cx);
         self.changed(cx.now);
     }

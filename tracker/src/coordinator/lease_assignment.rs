@@ -402,7 +402,8 @@ impl Table {
         }
     }
 
-    /// Sends the version, and leases where due, to all waiting registrants in random order.
+    /// Sends the version, and leases where due, to all waiting registrants in random order. In a fixed order, one host
+    /// would read every task that many hosts want at once.
     pub(super) fn welcome_waiting(
         &mut self,
         cx: &mut Context<'_>,

@@ -115,6 +115,23 @@ fn an_unready_registrant_gets_no_lease() {
 }
 
 #[test]
+fn the_first_reader_of_a_crowd_is_not_chosen_by_its_id() {
+    let lowest_reads = |nodes: &u8| {
+        let mut cluster = Cluster::unready(*nodes);
+        let ranks = cluster.by_rank();
+        for node in &ranks[1..] {
+            cluster.nodes[*node].set_ready(cluster.now);
+            cluster.want(*node);
+        }
+        cluster.nodes[ranks[0]].set_ready(cluster.now);
+        cluster.pass(Duration::from_millis(500));
+        let lowest = ranks[1..].iter().min_by_key(|it| cluster.peer(**it));
+        Some(&cluster.reads()[0].1) == lowest
+    };
+    assert!((8..16).filter(lowest_reads).count() <= 4);
+}
+
+#[test]
 fn a_live_probe_blocks_other_reads() {
     let mut cluster = Cluster::new(6);
     let ranks = cluster.by_rank();
