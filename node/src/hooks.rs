@@ -412,7 +412,7 @@ impl<'a> Hooks<'a> {
         is_meant: UrlPredicate,
         if_full: IfFull,
     ) -> Result<Vec<PackToRemove>, OpError> {
-        crate::packs::single_out(&self.0.ops, (who, until_ms), is_meant, if_full).await
+        crate::packs::single_out(&self.0.ops, who, until_ms, is_meant, if_full).await
     }
 
     /// Dissolves the packs that have a file with one of these blocked `digests`. Returns the tasks that still have such

@@ -95,26 +95,27 @@ impl Context<'_> {
     }
 
     /// Why `peer` has not answered the request that was sent at `asked`.
-    pub(crate) fn standing(&mut self, peer: PeerId, asked: Now) -> PeerStatus {
-        self.peer_status_since(peer, (asked, asked))
+    pub(crate) fn status(&mut self, peer: PeerId, asked: Now) -> PeerStatus {
+        self.peer_status_since(peer, asked, asked)
     }
 
-    fn peer_status_since(&mut self, peer: PeerId, owed: (Now, Now)) -> PeerStatus {
+    fn peer_status_since(&mut self, peer: PeerId, since: Now, asked: Now) -> PeerStatus {
         if peer == self.view.me() {
             return PeerStatus::CaughtUp;
         }
-        self.detector.standing(self.now, self.rng, peer, owed)
+        self.detector.status(self.now, self.rng, peer, since, asked)
     }
 
-    /// Decides whether to keep waiting for `peer`, where giving up costs a read of the source. `owed` is since when it
-    /// owes a message, and when it was last asked. The wait lasts at least until `until`. Returns when to ask again.
+    /// Decides whether to keep waiting for `peer`, where giving up costs a read of the source. It owes a message
+    /// `since` then, and was last `asked` then. The wait lasts at least until `until`. Returns when to ask again.
     pub(crate) fn keep_waiting(
         &mut self,
         peer: PeerId,
-        owed: (Now, Now),
+        since: Now,
+        asked: Now,
         until: Now,
     ) -> Option<Now> {
-        match self.peer_status_since(peer, owed) {
+        match self.peer_status_since(peer, since, asked) {
             PeerStatus::Behind | PeerStatus::Paused => Some(self.detector.next_look(self.now)),
             PeerStatus::CaughtUp | PeerStatus::Gone => (self.now < until).then_some(until),
         }

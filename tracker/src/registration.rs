@@ -248,7 +248,7 @@ impl Registration {
         }
         if let Some(tries) = self.asked {
             let awaited = self.coordinator.filter(|_| tries != NO_ROOM);
-            match awaited.map_or(PeerStatus::Gone, |it| cx.standing(it, self.sent)) {
+            match awaited.map_or(PeerStatus::Gone, |it| cx.status(it, self.sent)) {
                 PeerStatus::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
                 standing if self.stays(cx, standing) => {
                     self.next = cx.detector.next_look(cx.now);
@@ -290,7 +290,7 @@ impl Registration {
         untried.retain(|it| Some(*it) != self.coordinator && !self.unanswered.contains(it));
         // They may have paused too, and would otherwise be waited for one after another.
         for rank in &untried {
-            cx.standing(*rank, self.sent);
+            cx.status(*rank, self.sent);
         }
         self.was_redirected || untried.is_empty()
     }

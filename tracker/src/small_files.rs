@@ -127,7 +127,8 @@ impl SmallFiles {
     /// Starts a waiting upload of this version, which is complete and signed. Its length may not have been known before.
     pub(crate) fn start_upload(
         &mut self,
-        (task, to): (TaskId, PeerId),
+        task: TaskId,
+        to: PeerId,
         version: VersionId,
         length: u64,
     ) -> Option<Output> {

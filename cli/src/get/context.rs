@@ -88,7 +88,8 @@ impl CommandContext {
         self,
         options: &GetOptions,
         progress: &Progress,
-        (url, failure): (&Url, Option<&Failure>),
+        url: &Url,
+        failure: Option<&Failure>,
     ) {
         let (mut finder, is_quiet) = (self.finder.into_inner(), self.is_quiet);
         if !is_quiet {

@@ -58,7 +58,7 @@ pub(super) async fn one_file(
         Ok(Exit::Ok)
     };
     shared
-        .end(&options, &progress, (url, outcome.as_ref().err()))
+        .end(&options, &progress, url, outcome.as_ref().err())
         .await;
     // A download error takes precedence over an error printing the report.
     outcome.and_then(|exit| printed.map(|_| exit))

@@ -227,7 +227,8 @@ impl Output {
             Sink::File(draft) => Draft::new(
                 &self.path,
                 started,
-                (self.part, self.stamp),
+                self.part,
+                self.stamp,
                 self.leftover.take(),
                 self.may_truncate,
             )

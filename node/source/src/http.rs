@@ -420,7 +420,8 @@ impl Read<'_> {
 
     async fn emit_head(
         &self,
-        (head, varies): (SourceHead, bool),
+        head: SourceHead,
+        varies: bool,
         offset: u64,
     ) -> Result<(), ReadError> {
         let head = HeadAt {

@@ -269,7 +269,7 @@ impl Driver {
                 }
             }
             Report::Callers(report) => {
-                callers.handle_report(now, machines, (tasks, reads), mesh.is_alone(), report);
+                callers.handle_report(now, machines, tasks, reads, mesh.is_alone(), report);
             }
         }
     }

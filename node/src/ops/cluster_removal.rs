@@ -195,7 +195,7 @@ pub(crate) async fn remove_here(
                 .any(|key| hashes.contains(&hash(key, url.as_str())))
         };
         let (who, is_meant) = (Principal::Program, Arc::new(is_meant));
-        for left in single_out(node, (who, until_ms), is_meant, IfFull::KeepPack).await? {
+        for left in single_out(node, who, until_ms, is_meant, IfFull::KeepPack).await? {
             match left.obstacle.map(RemoveError::from) {
                 None => packs.extend([left.pack]),
                 Some(RemoveError::InUse) => removed.in_use += 1,

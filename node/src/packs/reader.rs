@@ -163,7 +163,7 @@ impl Reader {
         }
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
         let sought = if request.is_race { &[] } else { &wanted[..] };
-        let reused = reuse::find(node, pack, (&self.tasks, sought), files).await?;
+        let reused = reuse::find(node, pack, &self.tasks, sought, files).await?;
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
         }

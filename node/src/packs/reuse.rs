@@ -119,7 +119,8 @@ struct Search<'a> {
 pub(super) async fn find(
     node: &Operations,
     pack: &Pack,
-    (tasks, wanted): (&[TaskId], &[usize]),
+    tasks: &[TaskId],
+    wanted: &[usize],
     files: &mut [Option<FoundFile>],
 ) -> Result<[u64; 2], SourceFailure> {
     let Some(store) = node.store.upgrade().filter(|_| !wanted.is_empty()) else {

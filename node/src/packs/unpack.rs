@@ -362,7 +362,8 @@ pub(crate) async fn single_out_task(
 #[dfnode_base::compiled_once]
 pub(crate) async fn single_out(
     node: &Operations,
-    (who, until_ms): (Principal, u64),
+    who: Principal,
+    until_ms: u64,
     is_meant: UrlPredicate,
     if_full: IfFull,
 ) -> Result<Vec<PackToRemove>, OpError> {

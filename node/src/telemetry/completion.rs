@@ -174,7 +174,7 @@ impl DownloadStart {
                     "download done, but the source did not confirm the version"
                 );
             }
-            Outcome::Done if node.news.bursts.count(&self.url, (user, self.via), summary) => {
+            Outcome::Done if node.news.bursts.count(&self.url, user, self.via, summary) => {
                 log!(debug, no_error, "download done");
             }
             Outcome::Done => log!(info, no_error, "download done"),

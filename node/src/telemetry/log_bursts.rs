@@ -47,7 +47,8 @@ impl Bursts {
     pub(crate) fn count(
         &self,
         url: &str,
-        (user, via): (Option<&str>, Option<&'static str>),
+        user: Option<&str>,
+        via: Option<&'static str>,
         summary: &GetSummary,
     ) -> bool {
         let Ok(runtime) = Handle::try_current() else {
@@ -157,7 +158,7 @@ mod tests {
             bytes,
             ..GetSummary::default()
         };
-        let is_logged = |_: &u32| !bursts.count("url", (Some("alice"), None), &summary);
+        let is_logged = |_: &u32| !bursts.count("url", Some("alice"), None, &summary);
         (0..files).filter(is_logged).count()
     }
 

@@ -46,7 +46,8 @@ pub(super) async fn serve(
         Box::pin(stale_if_error::listing(
             shared,
             &top,
-            (&asked, &form),
+            &asked,
+            &form,
             outage_reason,
         ))
     };

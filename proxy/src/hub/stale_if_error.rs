@@ -40,7 +40,8 @@ pub(super) async fn absent_file(
 pub(super) async fn listing(
     shared: &ProxyContext,
     top: &HubPath,
-    (asked, form): (&Request<()>, &[u8]),
+    asked: &Request<()>,
+    form: &[u8],
     outage_reason: Option<OutageReason>,
 ) -> Option<Response<Body>> {
     let uri = asked.uri();

@@ -84,9 +84,15 @@ pub(crate) async fn serve(
         .digest()
         .map(|digest| path.content(digest, &get.url, headers));
     let asked = Instant::now();
-    let claim = Box::pin(claim(shared, origin, (request, path), &get)).await;
-    let with_claim = (authorization, claim.as_ref());
-    let verdict = authorize::check(&shared.registries, origin, request, path, with_claim);
+    let claim = Box::pin(claim(shared, origin, request, path, &get)).await;
+    let verdict = authorize::check(
+        &shared.registries,
+        origin,
+        request,
+        path,
+        authorization,
+        claim.as_ref(),
+    );
     let (length, source, claim) = match Box::pin(verdict).await {
         Verdict::Allowed { length } => (length, SourcePolicy::Auto, claim),
         Verdict::Noted { length } => (length, SourcePolicy::Never, None),
@@ -151,7 +157,8 @@ pub(crate) async fn serve(
 async fn claim(
     shared: &ProxyContext,
     origin: &Origin,
-    (request, path): (&Request<()>, ContentPath<'_>),
+    request: &Request<()>,
+    path: ContentPath<'_>,
     get: &GetRequest,
 ) -> Option<Claim> {
     let repository = (origin.clone(), path.repository.to_owned());

@@ -165,7 +165,7 @@ pub(crate) async fn serve_or_redirect(
     let found = started.stream.version();
     let known = if let Some(length) = started.length {
         let is_it = told.is_none_or(|told| told == length)
-            && is_version(&about, length, (named, found), is_private);
+            && is_version(&about, length, named, found, is_private);
         is_it.then_some((length, found))
     } else {
         // A node that is not ready can take over later only if the version is already identified. A length that equals
@@ -443,7 +443,8 @@ fn strong_etag(headers: &HeaderMap) -> Option<&str> {
 fn is_version(
     about: &HeaderMap,
     length: u64,
-    (named, found): (Option<VersionId>, Option<VersionId>),
+    named: Option<VersionId>,
+    found: Option<VersionId>,
     is_private: bool,
 ) -> bool {
     match named {
@@ -489,10 +490,10 @@ mod tests {
             Some(VersionId::derive("modified", name.as_bytes()))
         };
         let single = Some(VersionId::derive("read", b"1"));
-        assert!(is_version(&about, 10, (None, dated(10)), true));
-        assert!(!is_version(&about, 10, (None, dated(11)), true));
-        assert!(!is_version(&about, 10, (None, single), true));
-        assert!(is_version(&about, 10, (None, single), false));
-        assert!(!is_version(&about, 10, (dated(10), single), false));
+        assert!(is_version(&about, 10, None, dated(10), true));
+        assert!(!is_version(&about, 10, None, dated(11), true));
+        assert!(!is_version(&about, 10, None, single, true));
+        assert!(is_version(&about, 10, None, single, false));
+        assert!(!is_version(&about, 10, dated(10), single, false));
     }
 }

@@ -74,7 +74,7 @@ impl FirstRequest {
             let answer = client.send_in_time(origin, copy(&question)).await;
             answer.map(FinalResponse::first)
         };
-        let answer = in_turn(client, origin, (&question, urgency), send).await;
+        let answer = in_turn(client, origin, &question, urgency, send).await;
         let answer = answer.map(|last| last.answer);
         let has_content = matches!(&answer, Ok(answer) if answer.status().is_success());
         Self {

@@ -47,7 +47,7 @@ impl Lane {
 
 impl World {
     /// The time that the connection loses before `bytes` flow at the link's rate.
-    fn stall(&mut self, (from, to): (usize, usize), bytes: u64, handshakes: u32) -> Duration {
+    fn stall(&mut self, from: usize, to: usize, bytes: u64, handshakes: u32) -> Duration {
         let round_trip = self.latency(from, to) * 2;
         let full = self.scenario.host_bits_per_sec / 8 * micros(round_trip) / 1_000_000;
         let lane = self.lanes.entry((from, to)).or_default();
@@ -58,7 +58,7 @@ impl World {
     /// What TCP adds to a request of `reader` to the source.
     pub(super) fn source_stall(&mut self, reader: usize) -> Duration {
         let piece = self.layout.piece_bytes().into();
-        self.stall((self.source_host, reader), piece, SOURCE_HANDSHAKES)
+        self.stall(self.source_host, reader, piece, SOURCE_HANDSHAKES)
     }
 
     /// Notes that the last bytes of a block have left `from`, and begins the next block.
@@ -91,7 +91,7 @@ impl World {
     fn begin_first(&mut self, from: usize, to: usize) {
         let lane = self.lanes.get(&(from, to));
         if let Some(&transfer) = lane.and_then(|lane| lane.queue.front()) {
-            let stall = self.stall((from, to), self.on_wire(transfer.block), LANE_HANDSHAKES);
+            let stall = self.stall(from, to, self.on_wire(transfer.block), LANE_HANDSHAKES);
             self.later(stall, Event::WindowOpen(Box::new(transfer)));
         }
     }

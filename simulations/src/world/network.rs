@@ -159,7 +159,7 @@ impl World {
         if let Some(confirmation) = confirmation {
             let length = wire::encode_confirmation(&confirmation).len();
             let envelope = Envelope::Confirmation(Box::new(confirmation));
-            self.post((index, to), "confirmation", envelope, length);
+            self.post(index, to, "confirmation", envelope, length);
         }
         let name = message.name();
         let (envelope, length) = if self.scenario.codec {
@@ -170,29 +170,25 @@ impl World {
             let length = wire::encoded_len(&message);
             (Envelope::Unencoded(Box::new(message)), length)
         };
-        self.post((index, to), name, envelope, length);
+        self.post(index, to, name, envelope, length);
         if let Some(limit) = limit {
             let length = wire::encode_rate_limit(&limit).len();
             let envelope = Envelope::RateLimit(Box::new(limit));
-            self.post((index, to), "rate limit", envelope, length);
+            self.post(index, to, "rate limit", envelope, length);
         }
     }
 
     pub(super) fn send_race_message(&mut self, index: usize, to: PeerId, message: RaceMessage) {
         if let Some(to) = self.index.get(&to).copied() {
             let length = wire::encode_race_message(&message).len();
-            self.post(
-                (index, to),
-                "race",
-                Envelope::Race(Box::new(message)),
-                length,
-            );
+            self.post(index, to, "race", Envelope::Race(Box::new(message)), length);
         }
     }
 
     fn post(
         &mut self,
-        (index, to): (usize, usize),
+        index: usize,
+        to: usize,
         name: &'static str,
         envelope: Envelope,
         length: usize,

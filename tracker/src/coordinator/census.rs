@@ -89,7 +89,7 @@ impl Table {
         let silent = self.registrants.iter();
         let waits = silent
             .filter(|(_, known)| known.is_silent())
-            .filter_map(|(peer, _)| cx.keep_waiting(*peer, (began, began), began + REPORT_TIMEOUT));
+            .filter_map(|(peer, _)| cx.keep_waiting(*peer, began, began, began + REPORT_TIMEOUT));
         let least = Some(began + REPORT_TIMEOUT).filter(|least| now < *least);
         self.census_until = waits.chain(least).min();
         if self.census_until.is_none() {

@@ -267,7 +267,7 @@ impl Table {
         let silent = ranks.chain(holders);
         // All are looked at, so that their checks run side by side.
         silent
-            .filter(|peer| cx.standing(**peer, self.probed) == PeerStatus::Behind)
+            .filter(|peer| cx.status(**peer, self.probed) == PeerStatus::Behind)
             .count()
             > 0
     }
@@ -276,7 +276,7 @@ impl Table {
     fn recover(&mut self, cx: &mut Context<'_>, limits: SourceLimits, since: Now) {
         let (now, ranks) = (cx.now, self.waiting.iter());
         let least = since + RECOVERY_TIME + cx.multiplier().slack() * 2;
-        let waits = ranks.filter_map(|id| cx.keep_waiting(*id, (since, self.probed), least));
+        let waits = ranks.filter_map(|id| cx.keep_waiting(*id, since, self.probed, least));
         // Two coordinators do no harm if nothing is left to read.
         match waits.min().filter(|_| now < least || !self.is_held_whole()) {
             Some(until) => self.role = Role::Recovering { since, until },

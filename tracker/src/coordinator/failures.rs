@@ -282,7 +282,7 @@ impl Table {
             let is_alive = cx.detector.is_heard_since(&out.holder, asked);
             let ended = out.ended.filter(|_| is_alive);
             let until = ended.map_or(asked + CHECK_TIME, |at| at + SPREAD_TIMEOUT);
-            out.waits_until = cx.keep_waiting(out.holder, (out.reported, asked), until);
+            out.waits_until = cx.keep_waiting(out.holder, out.reported, asked, until);
             if out.waits_until.is_none() {
                 silent.push((*id, out.holder));
             }

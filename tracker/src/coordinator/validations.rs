@@ -390,7 +390,7 @@ impl Table {
             let (silent, began) = (survey.unanswered.iter(), survey.began);
             let asked = std::mem::replace(&mut survey.asked, now);
             let awaited = silent
-                .filter_map(|peer| cx.keep_waiting(*peer, (began, asked), began + REPORT_TIMEOUT))
+                .filter_map(|peer| cx.keep_waiting(*peer, began, asked, began + REPORT_TIMEOUT))
                 .max();
             survey.due = now + REPORT_TIMEOUT / 2;
             if std::mem::replace(&mut survey.is_repeated, true) {

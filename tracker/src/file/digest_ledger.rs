@@ -79,7 +79,8 @@ impl Ledger {
     /// Adds a batch received from a peer. Returns `Ok(None)` if it covers no new block.
     pub(crate) fn add(
         &mut self,
-        (task, version): (&TaskId, &VersionId),
+        task: &TaskId,
+        version: &VersionId,
         blocks: Option<u32>,
         batch: SignedBatch,
         verify: Verify,
@@ -210,7 +211,7 @@ mod tests {
         let mut batch = signed(&SigningKey::from_bytes(&[1; 32]), 0, &[b"a", b"b"]);
         batch.digests[1] = BlockDigest::of(b"c");
         assert_eq!(
-            Ledger::default().add((&TASK, &version()), Some(2), batch, verify_signature),
+            Ledger::default().add(&TASK, &version(), Some(2), batch, verify_signature),
             Err(BadBatch::Signature)
         );
     }
@@ -220,7 +221,7 @@ mod tests {
         let batch = signed(&SigningKey::from_bytes(&[1; 32]), 0, &[b"a"]);
         let other = TaskId::from_bytes([8; 32]);
         assert_eq!(
-            Ledger::default().add((&other, &version()), Some(2), batch, verify_signature),
+            Ledger::default().add(&other, &version(), Some(2), batch, verify_signature),
             Err(BadBatch::Signature)
         );
     }
@@ -234,7 +235,8 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger
             .add(
-                (&TASK, &version()),
+                &TASK,
+                &version(),
                 Some(2),
                 signed(&one, 0, &[b"a"]),
                 verify_signature,
@@ -242,7 +244,8 @@ mod tests {
             .expect("sound");
         assert_eq!(
             ledger.add(
-                (&TASK, &version()),
+                &TASK,
+                &version(),
                 Some(2),
                 signed(&two, 0, &[b"x"]),
                 verify_signature
@@ -258,7 +261,8 @@ mod tests {
         let mut ledger = Ledger::default();
         ledger
             .add(
-                (&TASK, &version()),
+                &TASK,
+                &version(),
                 Some(2),
                 signed(&key, 0, &[b"a"]),
                 verify_signature,
@@ -266,7 +270,8 @@ mod tests {
             .expect("sound");
         assert_eq!(
             ledger.add(
-                (&TASK, &version()),
+                &TASK,
+                &version(),
                 Some(2),
                 signed(&key, 0, &[b"x", b"y"]),
                 verify_signature
@@ -290,7 +295,7 @@ mod tests {
     fn digests_past_the_end_are_refused() {
         let batch = signed(&SigningKey::from_bytes(&[1; 32]), 1, &[b"a", b"b"]);
         assert_eq!(
-            Ledger::default().add((&TASK, &version()), Some(2), batch, verify_signature),
+            Ledger::default().add(&TASK, &version(), Some(2), batch, verify_signature),
             Err(BadBatch::Misplaced)
         );
     }

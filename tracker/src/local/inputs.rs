@@ -149,7 +149,7 @@ impl LocalTracker {
     /// Reports that an [`Output::SendBlock`] was interrupted in transit. No refusal is sent, because the block may
     /// still be available and a refused peer would never request it again.
     pub fn handle_send_broken_off(&mut self, now: Now, to: PeerId, id: &TaskId, block: BlockIndex) {
-        self.end_file_upload(to, (*id, block), false);
+        self.end_file_upload(to, *id, block, false);
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
             task.session.handle_send_broken_off(&mut cx, &to, block);
@@ -166,7 +166,7 @@ impl LocalTracker {
         block: BlockIndex,
         done: bool,
     ) {
-        self.end_file_upload(to, (*id, block), done);
+        self.end_file_upload(to, *id, block, done);
         let mut cx = context!(self, now);
         if let Some(task) = self.tasks.get_mut(id) {
             task.session.handle_sent(&mut cx, to, block, done);

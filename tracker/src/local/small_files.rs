@@ -63,7 +63,7 @@ impl LocalTracker {
             };
             let started = task.version().and_then(|version| {
                 let length = task.small_layout(version)?.length()?;
-                self.small_files.start_upload((id, to), version, length)
+                self.small_files.start_upload(id, to, version, length)
             });
             match started {
                 Some(output) => self.outputs.push_back(output),
@@ -76,7 +76,8 @@ impl LocalTracker {
     pub(super) fn end_file_upload(
         &mut self,
         to: PeerId,
-        (id, block): (TaskId, BlockIndex),
+        id: TaskId,
+        block: BlockIndex,
         done: bool,
     ) {
         if block == WHOLE_FILE && self.small_files.end_upload(id, to) && !done {

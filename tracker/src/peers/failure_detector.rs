@@ -234,13 +234,14 @@ impl FailureDetector {
         now + self.multiplier(now).timeout(LOOK_PERIOD).min(CHECK_TIME)
     }
 
-    /// The standing of `peer`, which owes a message since `since` and was last asked for it at `asked`.
-    pub(crate) fn standing(
+    /// The status of `peer`, which owes a message since `since` and was last asked for it at `asked`.
+    pub(crate) fn status(
         &mut self,
         now: Now,
         rng: &mut Rng,
         peer: PeerId,
-        (since, asked): (Now, Now),
+        since: Now,
+        asked: Now,
     ) -> PeerStatus {
         let answer_time = self.answer_time(now, &peer);
         let meaningless = self.response_time(now, &peer) * SILENT_RESPONSES;

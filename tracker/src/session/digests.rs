@@ -41,7 +41,7 @@ impl Session {
                 continue;
             }
             let signer = batch.signer;
-            match self.ledger.add((&task, &version), blocks, batch, cx.verify) {
+            match self.ledger.add(&task, &version, blocks, batch, cx.verify) {
                 Ok(None) => {}
                 Ok(Some(index)) => {
                     is_new = true;

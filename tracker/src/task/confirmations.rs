@@ -252,7 +252,7 @@ impl Task {
             .contradicted
             .is_some_and(|at| cx.now < at + DISPUTE_BACKOFF);
         if !self.wish.is_some_and(|wish| wish.can_read) {
-            return self.do_without_source(cx, (meta, offered), cx.now.into(), None);
+            return self.do_without_source(cx, meta, offered, cx.now.into(), None);
         }
         if meta.single {
             self.knowledge.note_unshared(cx.now.into());
@@ -261,7 +261,7 @@ impl Task {
         if let Some((moment, failure)) = outage {
             let covers_all = need.came_by(Some(moment));
             if covers_all || is_ours {
-                self.do_without_source(cx, (meta.clone(), offered), moment, Some(failure));
+                self.do_without_source(cx, meta.clone(), offered, moment, Some(failure));
             }
             if covers_all {
                 return;
@@ -280,7 +280,8 @@ impl Task {
     fn do_without_source(
         &mut self,
         cx: &mut Context<'_>,
-        (meta, offered): (Meta, Option<Evidence>),
+        meta: Meta,
+        offered: Option<Evidence>,
         moment: Moment,
         failure: Option<SourceFailure>,
     ) {

@@ -165,7 +165,7 @@ impl Task {
         let Some((sent, coordinator)) = overdue.zip(self.registration.coordinator()) else {
             return self.report(cx, lease, None);
         };
-        let standing = cx.standing(coordinator, sent);
+        let standing = cx.status(coordinator, sent);
         if standing == PeerStatus::Behind {
             return;
         }

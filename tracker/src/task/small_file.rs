@@ -154,7 +154,7 @@ impl Task {
         let standing = if cx.detector.is_heard_since(&holder, request.confirmed) {
             PeerStatus::CaughtUp
         } else {
-            cx.standing(holder, request.confirmed)
+            cx.status(holder, request.confirmed)
         };
         request.due = cx.detector.next_look(now);
         if standing == PeerStatus::CaughtUp {

@@ -70,7 +70,8 @@ impl ZoneRace {
     pub(super) fn judge(
         &mut self,
         now: Sample,
-        (asked, responded): (Now, Now),
+        asked: Now,
+        responded: Now,
         is_done: bool,
     ) -> Stage {
         let (since, is_trial) = (*self.step.get_or_insert(now), self.stage == Stage::Trial);
@@ -121,12 +122,12 @@ mod tests {
             other_bytes: 0,
             task_bytes: 0,
         };
-        race.judge(now, (start, start), false);
+        race.judge(now, start, start, false);
         let step = |(own, other): &(u64, u64)| {
             now.at = now.at + Duration::from_secs(1);
             now.task_bytes += own;
             now.other_bytes += other;
-            race.stage = race.judge(now, (start, start), false);
+            race.stage = race.judge(now, start, start, false);
             race.stage
         };
         seconds.iter().map(step).collect()

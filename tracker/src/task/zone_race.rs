@@ -270,7 +270,7 @@ impl Task {
             return;
         };
         let now = Sample::of(cx, read_bytes.max(race.done_bytes));
-        match (race.stage, race.judge(now, (asked, responded), is_done)) {
+        match (race.stage, race.judge(now, asked, responded, is_done)) {
             (_, Stage::Lost) => self.lose_zone_race(cx, rest > SHORT_READ_BYTES),
             (_, Stage::Trial) => {}
             (Stage::Won, Stage::Won) => self.leave_crossing_to_source(cx),

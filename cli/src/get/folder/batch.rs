@@ -121,10 +121,10 @@ pub(crate) async fn command(args: &GetArgs, mut dfget: DfgetOptions) -> Result<E
     request::check_one_store(&args.store, &urls)?;
     let shared = CommandContext::new(&args.store, &args.node, &options)?;
     let mut progress = Progress::default();
-    let work = run(&shared, (args, &options), &urls, &dfget, &mut progress);
+    let work = run(&shared, args, &options, &urls, &dfget, &mut progress);
     let outcome = interruptible(&shared.stop, work).await;
     shared
-        .end(&options, &progress, (&urls[0], outcome.as_ref().err()))
+        .end(&options, &progress, &urls[0], outcome.as_ref().err())
         .await;
     outcome
 }
@@ -160,14 +160,15 @@ fn without_comment(line: &str) -> &str {
 
 async fn run(
     shared: &CommandContext,
-    (args, options): (&GetArgs, &GetOptions),
+    args: &GetArgs,
+    options: &GetOptions,
     urls: &[Url],
     dfget: &DfgetOptions,
     progress: &mut Progress,
 ) -> Result<Exit, Failure> {
     let started = Clock::now();
     let may_stream = !args.folder.dry_run && dfget.max_files.is_none();
-    let making = plan::make(shared, (args, options), urls, &dfget.selection, may_stream).boxed();
+    let making = plan::make(shared, args, options, urls, &dfget.selection, may_stream).boxed();
     let limit = options.timeout.map_or(Duration::MAX, |span| span.0);
     let limited = tokio::time::timeout(limit, making);
     let plan = shared

@@ -21,7 +21,8 @@ pub(in crate::get) async fn write(
     snapshot: &Snapshot,
     top: &Fetch,
     mut all: Option<Vec<Entry>>,
-    (is_part, adds_files): (bool, bool),
+    is_part: bool,
+    adds_files: bool,
 ) -> Result<(), Failure> {
     if all.is_none() {
         all = list(shared, top).await;

@@ -223,7 +223,7 @@ impl<'a> ListedItem<'a> {
             ..UpToDateCheck::new(destination.clone(), self.name, is_wrong)
         });
         let (output, mut wanted) = (session.open_output(path, held)?, wanted.unwrap_or_default());
-        let running = session.run_in_turn(output, (&mut wanted, destination), entry.length);
+        let running = session.run_in_turn(output, &mut wanted, destination, entry.length);
         match running.await {
             Ok(_) => Ok(()),
             Err(failure) => listed_files::make_if_empty(destination, entry, failure),

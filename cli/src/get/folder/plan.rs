@@ -72,7 +72,8 @@ pub(in crate::get) fn is_folder(args: &GetArgs, url: &Url) -> bool {
 /// Lists the folders among `urls`. If it `may_stream`, the plan of one folder in a store is only that of its first round.
 pub(in crate::get) async fn make<'a>(
     shared: &CommandContext,
-    (args, options): (&GetArgs, &GetOptions),
+    args: &GetArgs,
+    options: &GetOptions,
     urls: &[Url],
     selection: &'a Selection,
     may_stream: bool,
@@ -104,8 +105,9 @@ pub(in crate::get) async fn make<'a>(
                 plan.folder.clone_from(&folder.path);
             }
             let mut rounds = PagedListing::of(&base, selection).filter(|_| is_alone && may_stream);
-            let listing = (selection, rounds.as_mut());
-            let added = plan.add_folder(shared, &base, listing, &folder).await;
+            let added = plan
+                .add_folder(shared, &base, selection, rounds.as_mut(), &folder)
+                .await;
             rest = rounds.and_then(|it| RemainingPages::after(it, selection, folder.clone()));
             plan.is_round = rest.is_some();
             added.map(|()| None)
@@ -223,7 +225,7 @@ impl Plan {
             ..Self::default()
         };
         let base = self.bases[0].0.clone();
-        plan.add_folder(shared, &base, (selection, Some(rounds)), folder)
+        plan.add_folder(shared, &base, selection, Some(rounds), folder)
             .await?;
         plan.bases.push((base, None));
         Ok(plan)
@@ -274,13 +276,14 @@ impl Plan {
         &mut self,
         shared: &CommandContext,
         base: &Fetch,
-        (selection, rounds): (&Selection, Option<&mut PagedListing<'_>>),
+        selection: &Selection,
+        rounds: Option<&mut PagedListing<'_>>,
         folder: &Destination,
     ) -> Result<(), Failure> {
         check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
         let contents = self
-            .list(shared, base, ([selection; 2], rounds), &folder.path)
+            .list(shared, base, [selection; 2], rounds, &folder.path)
             .await?;
         if contents.files.is_empty()
             && self.missing.len() == missed
@@ -380,7 +383,8 @@ impl Plan {
             .list(
                 shared,
                 &folder,
-                ([&everything, &selection], None),
+                [&everything, &selection],
+                None,
                 Path::new(""),
             )
             .await?;
@@ -413,7 +417,7 @@ impl Plan {
                 let path = format!("{}{}", place.path, it.path);
                 !snapshot.folder().join(path).exists()
             });
-            let writing = hub_tree::write(shared, &snapshot, &folder, all, (is_part, adds_files));
+            let writing = hub_tree::write(shared, &snapshot, &folder, all, is_part, adds_files);
             Box::pin(writing).await?;
         }
         for File { path, entry, .. } in contents.files {
@@ -459,7 +463,8 @@ impl Plan {
         &mut self,
         shared: &CommandContext,
         base: &Fetch,
-        ([selection, wanted], rounds): ([&Selection; 2], Option<&mut PagedListing<'_>>),
+        [selection, wanted]: [&Selection; 2],
+        rounds: Option<&mut PagedListing<'_>>,
         output: &Path,
     ) -> Result<Contents, Failure> {
         let mut listing = Listing {

@@ -59,13 +59,13 @@ pub(in crate::get) async fn output(
         && shared.finder.lock().await.has_node().await
         && let Ok(opened) = shared.preparer.open(request.clone()).await
     {
-        offer(shared, opened.request, path, (digest, false)).await;
+        offer(shared, opened.request, path, digest, false).await;
     }
 }
 
 /// Offers the draft at `path` for an opened request. Returns whether the download can go on in it.
 pub(in crate::get) async fn draft(shared: &CommandContext, request: &Fetch, path: &Path) -> bool {
-    can_be_shared(request) && offer(shared, request.clone(), path, (None, true)).await == Some(true)
+    can_be_shared(request) && offer(shared, request.clone(), path, None, true).await == Some(true)
 }
 
 fn can_be_shared(request: &Fetch) -> bool {
@@ -79,7 +79,8 @@ async fn offer(
     shared: &CommandContext,
     request: Fetch,
     path: &Path,
-    (digest, is_draft): (Option<String>, bool),
+    digest: Option<String>,
+    is_draft: bool,
 ) -> Option<bool> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(open(path, flags, Mode::empty()).ok()?);

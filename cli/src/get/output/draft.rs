@@ -96,7 +96,8 @@ impl Draft {
     pub(super) fn new(
         path: &Path,
         started: &Started,
-        (part, stamp): ((u64, u64), Option<Stamp>),
+        part: (u64, u64),
+        stamp: Option<Stamp>,
         leftover: Option<Leftover>,
         may_truncate: bool,
     ) -> io::Result<Self> {

@@ -71,7 +71,7 @@ impl Session<'_> {
         if self.finds(&mut wanted, destination).await? {
             return Ok(Exit::Ok);
         }
-        self.run_in_turn(output, (&mut wanted, destination), None)
+        self.run_in_turn(output, &mut wanted, destination, None)
             .await
     }
 
@@ -86,7 +86,7 @@ impl Session<'_> {
             return Box::pin(self.run_into(output)).await;
         }
         let mut wanted = ExpectedContent::default();
-        self.run_in_turn(output, (&mut wanted, destination), None)
+        self.run_in_turn(output, &mut wanted, destination, None)
             .await
     }
 
@@ -170,7 +170,8 @@ impl Session<'_> {
     pub(in crate::get) async fn run_in_turn(
         &mut self,
         output: Output,
-        (wanted, destination): (&mut ExpectedContent, &Destination),
+        wanted: &mut ExpectedContent,
+        destination: &Destination,
         length: Option<u64>,
     ) -> Result<Exit, Failure> {
         let mut handed = None;

@@ -103,7 +103,7 @@ pub(super) async fn download(
     let printed =
         (is_json && !args.folder.dry_run).then(|| print_report(&report, is_stdout(&path)));
     shared
-        .end(&options, &progress, (&url, outcome.as_ref().err()))
+        .end(&options, &progress, &url, outcome.as_ref().err())
         .await;
     outcome.and_then(|exit| printed.unwrap_or(Ok(exit)))
 }

@@ -32,12 +32,7 @@ pub(super) struct Authorizations {
 
 impl Authorizations {
     /// Records that the source gave `version` to a local user with this credential.
-    pub(super) fn grant(
-        &mut self,
-        now: Now,
-        version: VersionId,
-        (credential, uid): (Credential, u32),
-    ) {
+    pub(super) fn grant(&mut self, now: Now, version: VersionId, credential: Credential, uid: u32) {
         if credential.is_secret() {
             self.add_user(uid);
         }

@@ -307,7 +307,7 @@ impl Access {
             self.callers.get_mut(&caller),
         ) {
             applicant.given = Some(version);
-            known.grant(now, version, (applicant.credential, applicant.uid));
+            known.grant(now, version, applicant.credential, applicant.uid);
         }
     }
 

@@ -328,7 +328,7 @@ impl JobSource {
         let is_unconfirmed = begun.request.is_unconfirmed();
         let mut url = plain(&begun.request.url);
         url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
-        let list = |version, length| self.note(jobs, version, length, (&url, wanted.base), reading);
+        let list = |version, length| self.note(jobs, version, length, &url, wanted.base, reading);
         let watch = |step: Step<'_>| {
             if let Step::Started(started) = &step
                 && let Some(length) = started.length
@@ -370,7 +370,8 @@ impl JobSource {
         jobs: &Jobs,
         (task, version): (TaskId, VersionId),
         length: u64,
-        (url, base): (&str, Option<Address>),
+        url: &str,
+        base: Option<Address>,
         reading: &Mutex<ReadState>,
     ) -> Option<()> {
         let store = jobs.cx.node.hooks().store()?;

@@ -160,7 +160,8 @@ impl ListStore {
         wanted: &ReferencedLists,
         key: String,
         earlier: Option<ListId>,
-        (files, notes): (&Files, &[JobNote]),
+        files: &Files,
+        notes: &[JobNote],
     ) -> Result<Arc<List>, Error> {
         let is_first = earlier.is_none();
         let (made, id) = list::pages(earlier, files, notes);
@@ -365,7 +366,7 @@ mod tests {
         let (empty, key) = (record_of(&[]), child_key("job/1", FILES));
         let store = load(&empty, true);
         let list = store
-            .make(&ReferencedLists::default(), key, None, (&files, &[]))
+            .make(&ReferencedLists::default(), key, None, &files, &[])
             .unwrap();
         store.save().unwrap();
         let named = record_of(&[("job/1", &list.id, None)]);

@@ -239,10 +239,11 @@ impl RecordStore {
         &self,
         key: String,
         earlier: Option<ListId>,
-        items: (&Files, &[JobNote]),
+        files: &Files,
+        notes: &[JobNote],
     ) -> Result<Arc<List>, Error> {
         let wanted = ReferencedLists::of(&self.lock());
-        self.lists.make(&wanted, key, earlier, items)
+        self.lists.make(&wanted, key, earlier, files, notes)
     }
 
     /// Brings the record, its lists and the audit log to the disk.

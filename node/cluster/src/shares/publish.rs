@@ -239,7 +239,7 @@ async fn make_way(
         .collect();
     loop {
         let (mut ended, _) = ends(jobs, new, &given_up.all);
-        let allowed = check_limits(shares, (new, files), ttl, &ended);
+        let allowed = check_limits(shares, new, files, ttl, &ended);
         ended.extend(&replaced);
         let fits = jobs::keeping::check_room(jobs, files, bytes, &Vec::from_iter(ended)).await;
         let Err(refusal) = allowed.and(fits) else {
@@ -384,7 +384,8 @@ fn ends(jobs: &Jobs, share: &Share, given_up: &[u32]) -> (BTreeSet<u32>, Vec<Dra
 /// Checks the shares that this host would have with a new one. A file that several of them have counts once.
 fn check_limits(
     shares: &Shares,
-    (new, files): (&Share, &Files),
+    new: &Share,
+    files: &Files,
     ttl: Duration,
     ended: &BTreeSet<u32>,
 ) -> Result<(), Error> {

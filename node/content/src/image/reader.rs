@@ -228,7 +228,7 @@ impl ImageReader {
             // A remembered authorization would not show that the token has expired.
             let key = registries.authorizations.key(credential, origin, &target);
             registries.authorizations.remove(key);
-            let verdict = authorize::check(registries, origin, &request, path, (key, None));
+            let verdict = authorize::check(registries, origin, &request, path, key, None);
             let (source, length) = match verdict.await {
                 Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
                 Verdict::Noted { .. } => (SourcePolicy::Never, None),
@@ -286,13 +286,14 @@ impl ImageReader {
             // A page for logins has status 200 too.
             let is_meant = path.is_tag() || content.digest == reference;
             if is_unnamed && is_meant && listed_manifests(&bytes).is_some() {
-                let (asked, got) = ((&request, path), (content, &bytes));
                 let origin = &self.name.origin;
                 Box::pin(manifest::remember(
                     &self.registries,
                     origin,
-                    asked,
-                    got,
+                    &request,
+                    path,
+                    content,
+                    &bytes,
                     true,
                 ))
                 .await;

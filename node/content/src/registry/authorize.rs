@@ -54,7 +54,8 @@ pub async fn check(
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
-    (key, claim): (Key, Option<&Claim>),
+    key: Key,
+    claim: Option<&Claim>,
 ) -> Verdict {
     let max_age = max_age(registries, origin, request, path);
     if let Some(length) = registries.authorizations.fresh(key, max_age) {
@@ -80,7 +81,7 @@ pub async fn check(
         marked.extensions_mut().insert(WasAuthorized);
     }
     let deadline = insists.then_some(deadline);
-    let send = || send(&registries.client, origin, (&question, path), claim);
+    let send = || send(&registries.client, origin, &question, path, claim);
     let asking = probe::ask(registries, origin, &marked, deadline, send);
     let answered = match Box::pin(asking).await {
         Responder::Registry(answered) => *answered,
@@ -123,7 +124,8 @@ pub async fn check(
 async fn send(
     client: &Client,
     origin: &Origin,
-    (question, path): (&Request<()>, ContentPath<'_>),
+    question: &Request<()>,
+    path: ContentPath<'_>,
     claim: Option<&Claim>,
 ) -> ProbeResponse {
     if let Some(claim) = claim.filter(|it| !it.has_ended()) {

@@ -113,8 +113,10 @@ pub async fn fetch(
     remember(
         registries,
         origin,
-        (request, path),
-        (content, &bytes),
+        request,
+        path,
+        content,
+        &bytes,
         is_confirmed,
     )
     .await;
@@ -147,8 +149,10 @@ async fn head_by_hashing(
 pub(crate) async fn remember(
     registries: &Arc<Registries>,
     origin: &Origin,
-    (request, path): (&Request<()>, ContentPath<'_>),
-    (content, bytes): (Content, &Bytes),
+    request: &Request<()>,
+    path: ContentPath<'_>,
+    content: Content,
+    bytes: &Bytes,
     is_confirmed: bool,
 ) {
     registries

@@ -139,7 +139,7 @@ pub async fn ask<F: Future<Output = ProbeResponse>>(
 ) -> Responder {
     let client = &registries.client;
     let urgency = deadline.map_or(Urgency::Prompt, |_| Urgency::Question);
-    let send = || redirect::in_turn(client, origin, (request, urgency), &attempt);
+    let send = || redirect::in_turn(client, origin, request, urgency, &attempt);
     let asked = Box::pin(outage::ask(
         registries,
         origin,
@@ -153,7 +153,7 @@ pub async fn ask<F: Future<Output = ProbeResponse>>(
                 && retry_after(&last.answer).is_none()
         })
     };
-    let gate = redirect::gate(client, origin, (request, urgency));
+    let gate = redirect::gate(client, origin, request, urgency);
     let may_renew = || {
         gate.as_ref()
             .is_some_and(|it| it.has_served_within(QUOTA_TIME))

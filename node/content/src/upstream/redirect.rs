@@ -50,18 +50,19 @@ pub async fn send(
 ) -> Result<FinalResponse, UpstreamError> {
     let request = request.map(drop);
     let sending = || follow(client, origin, copy(&request), false);
-    in_turn(client, origin, (&request, Urgency::Prompt), sending).await
+    in_turn(client, origin, &request, Urgency::Prompt, sending).await
 }
 
 /// Runs `send` when the controller of the request's server allows it, and again after a refusal that need not count.
 pub async fn in_turn<F: Future<Output = Result<FinalResponse, UpstreamError>>>(
     client: &Client,
     origin: &Origin,
-    (request, urgency): (&Request<()>, Urgency),
+    request: &Request<()>,
+    urgency: Urgency,
     send: impl Fn() -> F,
 ) -> Result<FinalResponse, UpstreamError> {
     let invalid = || UpstreamError::Broken("the path is invalid".to_owned());
-    let gate = gate(client, origin, (request, urgency)).ok_or_else(invalid)?;
+    let gate = gate(client, origin, request, urgency).ok_or_else(invalid)?;
     let outcome = gate.send(|| Box::pin(send()), reply_of).await;
     outcome.unwrap_or_else(|| Err(UpstreamError::Busy(origin.authority.to_string())))
 }
@@ -70,7 +71,8 @@ pub async fn in_turn<F: Future<Output = Result<FinalResponse, UpstreamError>>>(
 pub(crate) fn gate(
     client: &Client,
     origin: &Origin,
-    (request, urgency): (&Request<()>, Urgency),
+    request: &Request<()>,
+    urgency: Urgency,
 ) -> Option<Gate> {
     let url = url_of(origin, request).or_else(|| origin.url("/"))?;
     let source = client.node.sources().source();

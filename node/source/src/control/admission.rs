@@ -391,7 +391,8 @@ impl<T> Admission<T> {
     pub(super) fn is_crowded(
         &self,
         now: Instant,
-        (responder, since): (Responder, Instant),
+        responder: Responder,
+        since: Instant,
         heard: Option<Instant>,
     ) -> bool {
         let served = &self.served[responder as usize];
@@ -442,7 +443,8 @@ impl<T> Admission<T> {
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
-        (slot, strikes): (&Slot, &mut RefusalCount),
+        slot: &Slot,
+        strikes: &mut RefusalCount,
         refusal: Refusal,
         heard: Option<Instant>,
     ) -> Verdict {
@@ -458,7 +460,7 @@ impl<T> Admission<T> {
             self.restrict(now, caller, others).optional_from = now + named;
             return Verdict::Fail;
         }
-        let is_crowded = self.is_crowded(now, (responder, slot.admitted), heard);
+        let is_crowded = self.is_crowded(now, responder, slot.admitted, heard);
         let quota_until = self.limit(now, caller).map(|it| it.quota_until);
         let is_burst = slot.level > 1 && is_within(now, self.last_served, BURST_TIME);
         let has_asked_hard =

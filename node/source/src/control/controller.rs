@@ -83,7 +83,8 @@ impl<T> Controller<T> {
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
-        (slot, strikes): (&Slot, &mut RefusalCount),
+        slot: &Slot,
+        strikes: &mut RefusalCount,
         refusal: Refusal,
     ) -> Verdict {
         let before = self.last_refusal.replace(now);
@@ -91,7 +92,7 @@ impl<T> Controller<T> {
         if is_rare {
             return Verdict::Fail;
         }
-        (self.admission).on_refused(now, (slot, strikes), refusal, self.rates.heard)
+        (self.admission).on_refused(now, slot, strikes, refusal, self.rates.heard)
     }
 
     /// The width of one long read, which has `open` requests. The host has so many `connections` for the server.

@@ -194,7 +194,7 @@ impl Gate {
     pub(crate) fn blame_crowd(&self, since: Instant, only_for_parts: bool) -> bool {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let (heard, admission) = (controller.rates.heard, &mut controller.admission);
-        let serves = |responder| admission.is_crowded(now, (responder, since), heard);
+        let serves = |responder| admission.is_crowded(now, responder, since, heard);
         let is_crowded = (serves(Responder::Origin) || serves(Responder::RedirectTarget))
             && (!only_for_parts || admission.has_optional());
         if is_crowded {
@@ -286,7 +286,7 @@ impl Gate {
                     Refusal::Busy(by, named_pause(response.headers()))
                 }
                 Reply::Response(response, by) => {
-                    self.accept(permit, asked, (response, by));
+                    self.accept(permit, asked, response, by);
                     return Some(outcome);
                 }
                 Reply::Disconnected if asked.elapsed() < TURNED_AWAY_WITHIN => {
@@ -323,7 +323,8 @@ impl Gate {
         &self,
         permit: Arc<Permit>,
         asked: Instant,
-        (response, by): (&mut Response<Body>, Responder),
+        response: &mut Response<Body>,
+        by: Responder,
     ) {
         let mut controller = self.server.controller.lock();
         let now = Instant::now();
@@ -352,7 +353,7 @@ impl Gate {
     fn judge(&self, permit: &Permit, strikes: &mut RefusalCount, refusal: Refusal) -> Verdict {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let was_limited = controller.admission.has_limits(now);
-        let verdict = controller.on_refused(now, (&permit.slot.lock(), strikes), refusal);
+        let verdict = controller.on_refused(now, &permit.slot.lock(), strikes, refusal);
         if !was_limited && controller.admission.has_limits(now) {
             let server = self.server.name.as_str();
             info!(

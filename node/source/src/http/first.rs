@@ -291,7 +291,7 @@ impl Read<'_> {
         have: u64,
     ) -> Result<u64, ReadError> {
         self.note_given(&answer);
-        self.emit_head((answer.head, answer.varies), offset).await?;
+        self.emit_head(answer.head, answer.varies, offset).await?;
         let window = Window {
             can_resume: true,
             ..Window::all(Some(have))
@@ -303,7 +303,7 @@ impl Read<'_> {
     async fn whole(&self, answer: ParsedResponse) -> Result<u64, ReadError> {
         let length = answer.head.length;
         self.note_given(&answer);
-        self.emit_head((answer.head, answer.varies), 0).await?;
+        self.emit_head(answer.head, answer.varies, 0).await?;
         let window = Window::all(length);
         let given = self
             .sink
@@ -440,7 +440,7 @@ impl Read<'_> {
             ranges: false,
             ..first.head
         };
-        self.emit_head((head, first.varies), 0).await?;
+        self.emit_head(head, first.varies, 0).await?;
         let mut seam = BodyTail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
         let window = Window::all(Some(have));
         let given = self

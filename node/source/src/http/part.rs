@@ -47,7 +47,7 @@ impl Read<'_> {
             && let Some(open) = &open
             && let Some((body, length)) = open.borrow(&range).await
         {
-            self.emit_head((open.head.clone(), open.varies), start)
+            self.emit_head(open.head.clone(), open.varies, start)
                 .await?;
             let window = Window {
                 can_resume: true,
@@ -244,7 +244,7 @@ impl Read<'_> {
         } = found;
         let (hints, key) = self.hints();
         hints.record_version(key, meta.version, answer.redirect.or(redirect));
-        self.emit_head((answer.head, answer.varies), offset).await?;
+        self.emit_head(answer.head, answer.varies, offset).await?;
         let mut pumping = pin!(self.sink.pump(answer.response, window, &answer.host));
         let server = self.context.gate.server();
         if let Ok(end) = timeout(server.range_patience(), &mut pumping).await {

@@ -53,7 +53,7 @@ impl Read<'_> {
             return self.confirm(meta, answer).await;
         }
         drain(answer.response).await;
-        self.emit_head((answer.head, answer.varies), 0).await?;
+        self.emit_head(answer.head, answer.varies, 0).await?;
         Err(SourceFailure::Changed.into())
     }
 

@@ -173,7 +173,8 @@ impl Callers {
         &mut self,
         now: Now,
         machines: &mut Machines,
-        (tasks, reads): (&mut Tasks, &mut SourceReads),
+        tasks: &mut Tasks,
+        reads: &mut SourceReads,
         is_alone: bool,
         report: Report,
     ) {

@@ -7,7 +7,7 @@ const fn at(millis: u64) -> Now {
 }
 
 fn look(detector: &mut FailureDetector, now: u64, asked: u64) -> PeerStatus {
-    detector.standing(at(now), &mut Rng::new(now), PEER, (at(asked), at(asked)))
+    detector.status(at(now), &mut Rng::new(now), PEER, at(asked), at(asked))
 }
 
 /// Waits for a peer that is silent since `since`, looking first at `from`. Returns when it is gone.
@@ -129,7 +129,7 @@ fn records_and_checks_are_bounded() {
     let mut detector = FailureDetector::default();
     let mut look = |now, number: usize| {
         let peer = PeerId::from_bytes(*blake3::hash(&number.to_le_bytes()).as_bytes());
-        detector.standing(at(now), &mut Rng::new(0), peer, (at(0), at(0)));
+        detector.status(at(now), &mut Rng::new(0), peer, at(0), at(0));
         (detector.peers.len(), detector.to_check.len())
     };
     let sizes = (0..MAX_PEERS + 9).map(|number| look(750, number)).max();
@@ -165,7 +165,7 @@ fn a_full_queue_is_not_taken_for_a_death() {
 fn several_late_checks_mean_a_full_queue() {
     let (mut detector, other) = (FailureDetector::default(), PeerId::from_bytes([2; 32]));
     let standings = [100, 350, 600, 850, 1100].map(|now| {
-        detector.standing(at(now), &mut Rng::new(0), other, (at(0), at(0)));
+        detector.status(at(now), &mut Rng::new(0), other, at(0), at(0));
         detector.note_host(&other, Host::Silent);
         detector.note_host(&PEER, Host::Silent);
         look(&mut detector, now, 0)

@@ -325,7 +325,7 @@ pub(crate) async fn start_job(
     let (id, replaced) = write(&jobs, &actor, &spec, &reads.feed(), &repeated).await?;
     let saved = SavedRequest::of(&actor, request).filter(|_| !needs_login);
     jobs.cx
-        .spawn(attend(Arc::clone(&jobs), id, saved, (reads, permit)));
+        .spawn(attend(Arc::clone(&jobs), id, saved, reads, permit));
     jobs.record.audit.flush().await;
     let view = crate::jobs::manage::view_of(&jobs, id).await?;
     warnings.extend(staying_beside(&spec, &replaced, &jobs.all()));

@@ -49,9 +49,9 @@ impl Listing {
             self.long.take().map(|it| it.id.clone()),
         );
         let files: Files = files.iter().cloned().collect();
-        let mut list = record.make_list(key.clone(), earlier, (&files, &[]))?;
+        let mut list = record.make_list(key.clone(), earlier, &files, &[])?;
         if self.additions.is_multiple_of(MAX_ADDITIONS) {
-            list = record.make_list(key, None, (&list.files, &[]))?;
+            list = record.make_list(key, None, &list.files, &[])?;
         }
         (feed.file_list, self.long) = (Some(list.id.clone()), Some(list));
         Ok(true)
@@ -92,7 +92,7 @@ pub(crate) fn of_files(
         {
             inside = copy_for_older(record, job, files)?;
         }
-        let list = record.make_list(child_key(job, FILES), None, (files, &[]))?;
+        let list = record.make_list(child_key(job, FILES), None, files, &[])?;
         feed.file_list = Some(list.id.clone());
     }
     (feed.bytes, feed.lists) = (files.bytes(), Some(count_entries(files)));
@@ -113,7 +113,7 @@ pub(in crate::jobs) fn write_notes(
             feed.notes = Some(1);
         }
         _ => {
-            let list = record.make_list(child_key(job, NOTES), None, (&Files::default(), notes))?;
+            let list = record.make_list(child_key(job, NOTES), None, &Files::default(), notes)?;
             (feed.notes, feed.note_list) = (Some(0), Some(list.id.clone()));
         }
     }

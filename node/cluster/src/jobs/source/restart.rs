@@ -101,7 +101,8 @@ pub(in crate::jobs) async fn attend(
     jobs: Arc<Jobs>,
     id: u32,
     saved: Option<SavedRequest>,
-    (reads, permit): (JobSource, OwnedSemaphorePermit),
+    reads: JobSource,
+    permit: OwnedSemaphorePermit,
 ) {
     let reading = Box::pin(reads.run(Arc::clone(&jobs), id, permit));
     let Some(saved) = saved else {

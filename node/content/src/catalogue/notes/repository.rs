@@ -285,7 +285,8 @@ impl Repository {
     /// A tree that covers the place, and the place's path in it. Members are asked only for the top folder's.
     async fn tree(
         &self,
-        (kind, commit): (&str, &str),
+        kind: &str,
+        commit: &str,
         closure: AnonymousRefusals,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
@@ -327,7 +328,7 @@ impl Repository {
             if (kind, reach) == (LISTING, Reach::Here) && !is_hash(commit) {
                 continue;
             }
-            if let Some(found) = self.tree((kind, commit), closure, reach).await {
+            if let Some(found) = self.tree(kind, commit, closure, reach).await {
                 return Some(found);
             }
         }

@@ -60,7 +60,7 @@ impl Repository {
         closure: AnonymousRefusals,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
-        let found = self.tree((PATHS, commit), closure, reach).await;
+        let found = self.tree(PATHS, commit, closure, reach).await;
         // A member may have written it.
         let (paths, rest) = found.filter(|it| is_complete(&it.0))?;
         let name = |item: &Item| self.with_path(&item.path).file_name(commit);
