@@ -45,7 +45,7 @@ class Blob:
     git: str
 
     @staticmethod
-    def of(body: bytes) -> "Blob":
+    def of(body: bytes) -> Blob:
         git = hashlib.sha1(b"blob %d\0" % len(body) + body)
         return Blob(body, hashlib.md5(body).hexdigest(), hashlib.sha256(body).hexdigest(), git.hexdigest())
 

@@ -53,7 +53,7 @@ class Situation:
     cache: str
 
     @staticmethod
-    def of(seed: int) -> "Situation":
+    def of(seed: int) -> Situation:
         dice = random.Random(seed)
         kind = dice.choice(["hub cache", "hub cache", "model", "bucket"])
         befores = ["nothing"] * 3 + ["all", "copy", "links", "part", "older", "older", "damage", "team", "planted"]
