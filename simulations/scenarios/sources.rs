@@ -10,7 +10,7 @@ const FILE: u64 = 20_000_000;
 
 cases! {
     a_lone_reader_sends_two_requests => "far-source",
-    late_readers_share_what_the_first_began => "far-source-of-6" trace "397faf26120dbb0c",
+    late_readers_share_what_the_first_began => "far-source-of-6" trace "67bb28bbdbe1c6e8",
     a_reader_that_gets_nothing_holds_nobody_up => "reader-cut-off",
 }
 

@@ -7,7 +7,7 @@ use dfnode_simulations::{Scenario, Zones, usual};
 use crate::trial::{Trial, cases, seed};
 
 cases! {
-    forty_hosts_in_four_zones => "zones-of-40" trace "f74d6a83f435796f",
+    forty_hosts_in_four_zones => "zones-of-40" trace "336e7332f1644bca",
     forty_hosts_in_four_zones_with_gossip => "zones-with-gossip",
     every_host_in_a_zone_of_its_own => "each-its-own-zone",
     zones_finish_over_slow_trunks => "zones-thin",
