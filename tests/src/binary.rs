@@ -23,7 +23,10 @@ pub fn dfnode_path() -> &'static str {
                 env::var_os("CARGO_MANIFEST_DIR").is_none(),
                 "a suite that runs dfnode must be declared in cli/Cargo.toml"
             );
-            let path = env::current_exe().unwrap().with_file_name("../dfnode");
+            // Cargo puts a suite into `PROFILE/build/PACKAGE/HASH/out`.
+            let path = env::current_exe()
+                .unwrap()
+                .with_file_name("../../../../dfnode");
             let path = path
                 .canonicalize()
                 .expect("set CARGO_BIN_EXE_dfnode=PROGRAM");

@@ -25,7 +25,7 @@ impl Authority {
     /// Creates a CA that keeps its files in `dir`.
     pub fn create(dir: &Path) -> Self {
         fs::create_dir_all(dir).unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -44,7 +44,7 @@ impl Authority {
 
     /// A certificate for `names` and `addresses`, in files called `file`.
     pub fn identify(&self, file: &str, names: &[&str], addresses: &[Ipv4Addr]) -> Identity {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.use_authority_key_identifier_extension = true;

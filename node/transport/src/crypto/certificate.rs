@@ -152,7 +152,8 @@ mod tests {
     #[test]
     fn one_endorsement_of_this_key_is_required() {
         let identity = Identity::generate();
-        let [key, other_key] = [(); 2].map(|()| rcgen::KeyPair::generate().unwrap());
+        let [key, other_key] =
+            [(); 2].map(|()| rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let right = endorsement(&identity, &key);
         let mut unknown = rcgen::CustomExtension::from_oid_content(&[1, 2, 3], vec![5, 0]);
         unknown.set_criticality(true);
