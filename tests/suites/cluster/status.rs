@@ -7,7 +7,7 @@ use dfnode_tests::servers::counting::{Origin, Resource, noise};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::fixture::{Cluster, get};
+use crate::fixture::{Cluster, eventually, get};
 
 async fn ask(addr: SocketAddr, path: &str, host: &str) -> String {
     let mut stream = TcpStream::connect(addr).await.unwrap();
@@ -171,6 +171,31 @@ async fn the_api_says_where_each_piece_came_from() {
             assert_eq!(shown, expected);
         }
         assert!(ask("&first=x").await.starts_with("HTTP/1.1 400"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_names_the_next_block_and_its_peer() {
+    let origin = Origin::start(&[("/file", Resource::file(&noise(20 << 20, 64)))]).await;
+    let cluster = Cluster::start_with(2, |_, config| {
+        config.status = Some("127.0.0.1:0".parse().unwrap());
+    })
+    .await;
+    cluster.get(0, origin.url("/file")).await.unwrap();
+    let holder = cluster.node(0).status().await.peer;
+    let task = cluster.node(0).tasks().await[0].task;
+    let (node, mut slow) = (cluster.node(1), GetRequest::new(origin.url("/file")));
+    slow.local_limit = Some(20_000);
+    let addr = node.status().await.status.unwrap();
+    let named = eventually("the next block is the holder's", async || {
+        let response = ask(addr, &format!("/api/v1/pieces?task={task}"), "localhost").await;
+        let body = response.split_once("\r\n\r\n").unwrap().1;
+        let shown: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+        shown["next"]["peer"] == holder && shown["next"]["block"].is_u64()
+    });
+    tokio::select! {
+        () = named => {}
+        _ = get(&node, slow) => panic!("the download has ended"),
     }
 }
 
