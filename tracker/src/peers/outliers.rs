@@ -2,7 +2,8 @@
 //!
 //! A session learns by itself that a neighbour stalls, but every further download would pay a timeout to learn it again.
 //! So the host counts for all its tasks. An outlier is asked only if it has blocks that no other neighbour has, or if the
-//! download stands still. One block from it clears its count. Nobody else is told, because the fault may lie on the path between the two hosts.
+//! download stands still. One block from it clears its count. Nobody else is told, because the fault may lie on the path
+//! between the two hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -54,7 +54,12 @@ fn expect_nothing_for_the_attacker(
 ) {
     let digest = &images.private.layers[0].blob.digest;
     let secret = registries.storage().read(digest);
-    let runs: BTreeSet<&[u8]> = secret.as_chunks::<RUN_BYTES>().0.iter().collect();
+    let runs: BTreeSet<&[u8]> = secret
+        .as_chunks::<RUN_BYTES>()
+        .0
+        .iter()
+        .map(|it| &it[..])
+        .collect();
     for route in [Route::Proxy, Route::Mirror] {
         let requester = Requester { host, route };
         for path in [
