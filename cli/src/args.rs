@@ -20,7 +20,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Parser, Subcommand};
-use dfnode_daemon::settings::{self, Filter, StatusAddr};
+use dfnode_daemon::settings::{self, IgnoredQueryParams, StatusAddr};
 use dfnode_engines::engine::{Engine, Mode};
 
 pub(crate) use chart::{ChartCommand, UntaintArgs};
@@ -357,7 +357,7 @@ pub(crate) struct RmArgs {
 
     /// The --filter that the download used
     #[arg(long, value_name = "K1&K2", value_parser = settings::filter)]
-    pub(crate) filter: Option<Filter>,
+    pub(crate) filter: Option<IgnoredQueryParams>,
 
     /// The --tag that the download used
     #[arg(

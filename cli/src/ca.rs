@@ -12,11 +12,11 @@ use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::{CaArgs, CaCommand};
 use crate::config::{SYSTEM_DATA, node_folder};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 /// `dfnode ca …`.
-pub(crate) fn command(command: CaCommand) -> Result<Exit, Failure> {
+pub(crate) fn command(command: CaCommand) -> Result<Exit, ExitError> {
     match command {
         CaCommand::Install(args) => install(&folder(&args)?),
         CaCommand::Path(args) => {
@@ -28,14 +28,14 @@ pub(crate) fn command(command: CaCommand) -> Result<Exit, Failure> {
     }
 }
 
-fn folder(args: &CaArgs) -> Result<PathBuf, Failure> {
+fn folder(args: &CaArgs) -> Result<PathBuf, ExitError> {
     node_folder(args.data.as_deref())
 }
 
-fn existing(args: &CaArgs) -> Result<Ca, Failure> {
+fn existing(args: &CaArgs) -> Result<Ca, ExitError> {
     let data = folder(args)?;
     let system = args.data.is_none().then(|| Path::new(SYSTEM_DATA));
-    Ca::load(&data)?.ok_or_else(|| Failure::new(Exit::Other, anyhow!(absence(&data, system))))
+    Ca::load(&data)?.ok_or_else(|| ExitError::new(Exit::Other, anyhow!(absence(&data, system))))
 }
 
 /// Says that `data` has no authority. A user who has named no folder probably means that of the `system`'s node.
@@ -57,12 +57,12 @@ fn absence(data: &Path, system: Option<&Path>) -> String {
 }
 
 /// Loads or creates the CA.
-pub(crate) fn load_or_create(data: &Path) -> Result<Ca, Failure> {
+pub(crate) fn load_or_create(data: &Path) -> Result<Ca, ExitError> {
     make_folder(data)?;
     Ok(Ca::load_or_create(data)?)
 }
 
-fn install(data: &Path) -> Result<Exit, Failure> {
+fn install(data: &Path) -> Result<Exit, ExitError> {
     let ca = load_or_create(data)?;
     let certificate = Ca::certificate_path(data);
     print::note(format!("the certificate is {}", certificate.display()));
@@ -73,7 +73,7 @@ fn install(data: &Path) -> Result<Exit, Failure> {
             "only root can change the trust store; run as root: {}",
             store.manual_command(&certificate)
         );
-        return Err(Failure::new(Exit::Other, anyhow!(what)));
+        return Err(ExitError::new(Exit::Other, anyhow!(what)));
     }
     store.install(&host, ca.pem(), is_own_certificate)?;
     print::note(
@@ -83,7 +83,7 @@ fn install(data: &Path) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-fn remove(data: &Path) -> Result<Exit, Failure> {
+fn remove(data: &Path) -> Result<Exit, ExitError> {
     let host = Host::new(Path::new("/"), print::note);
     Store::of(&host).remove(&host, is_own_certificate)?;
     for path in [Ca::key_path(data), Ca::certificate_path(data)] {

@@ -8,9 +8,9 @@ mod watch;
 use dfnode_daemon::kubernetes::Api;
 
 use crate::args::ChartCommand;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
-pub(crate) async fn command(command: ChartCommand) -> Result<Exit, Failure> {
+pub(crate) async fn command(command: ChartCommand) -> Result<Exit, ExitError> {
     let api = Api::of_pod()?;
     match command {
         ChartCommand::Untaint(args) => Box::pin(untaint::run(&api, &args)).await,

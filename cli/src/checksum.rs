@@ -13,7 +13,7 @@ use dfnode_tracker::Digest;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA384, SHA512};
 use tokio_util::sync::CancellationToken;
 
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::interrupt::interrupted;
 
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -153,11 +153,11 @@ impl Checksum {
         file: &File,
         length: u64,
         stop: &CancellationToken,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let hash = |algorithm| {
             let mut hash = Context::new(algorithm);
             read(file, length, stop, |bytes| hash.update(bytes))?;
-            Ok::<_, Failure>(hex::encode(hash.finish()))
+            Ok::<_, ExitError>(hex::encode(hash.finish()))
         };
         let got = match self.algorithm {
             Algorithm::Sha1 => hash(&SHA1_FOR_LEGACY_USE_ONLY)?,
@@ -201,7 +201,7 @@ pub(crate) fn read(
     length: u64,
     stop: &CancellationToken,
     mut take: impl FnMut(&[u8]),
-) -> Result<(), Failure> {
+) -> Result<(), ExitError> {
     let mut buffer = vec![0; usize::try_from(length.min(CHUNK_BYTES as u64))?];
     for at in (0..length).step_by(CHUNK_BYTES) {
         if stop.is_cancelled() {

@@ -11,7 +11,7 @@ use dfnode_node::trusted_path;
 
 use crate::args::{DataDirArgs, KeyArg, SteerArgs};
 use crate::data_dir::{DataDir, NodeSearch};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{print, text_file};
 
 /// The limit on the hosts that a message names.
@@ -26,7 +26,7 @@ pub(crate) struct DaemonClient {
 }
 
 impl DaemonClient {
-    pub(crate) async fn of(args: &SteerArgs) -> Result<Self, Failure> {
+    pub(crate) async fn of(args: &SteerArgs) -> Result<Self, ExitError> {
         Self::new(&args.data_dir, &args.key, args.json).await
     }
 
@@ -34,7 +34,7 @@ impl DaemonClient {
         data_dir: &DataDirArgs,
         key: &KeyArg,
         is_json: bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ExitError> {
         let key = key.access_key.as_deref().map(read_key).transpose()?;
         let steer = Self {
             data_dir: node(data_dir).await?.0,
@@ -51,7 +51,7 @@ impl DaemonClient {
     pub(crate) async fn of_anybody(
         data_dir: &DataDirArgs,
         config: Option<&Path>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ExitError> {
         Ok(Self {
             data_dir: node_of(data_dir, config).await?.0,
             key: None,
@@ -60,7 +60,7 @@ impl DaemonClient {
     }
 
     /// Refuses to give a secret to a node that another user may have planted.
-    pub(crate) fn check_trust(&self) -> Result<(), Failure> {
+    pub(crate) fn check_trust(&self) -> Result<(), ExitError> {
         let socket = self.data_dir.socket();
         let refusal = |error| {
             anyhow!(
@@ -72,7 +72,7 @@ impl DaemonClient {
         trusted_path::check(&socket).map_err(refusal)
     }
 
-    pub(crate) async fn call<C, R>(&self, command: C) -> Result<R, Failure>
+    pub(crate) async fn call<C, R>(&self, command: C) -> Result<R, ExitError>
     where
         WithKey<C>: Operation<Reply = Result<R, Error>>,
     {
@@ -102,7 +102,7 @@ impl DaemonClient {
         &self,
         command: C,
         text: impl FnOnce(&R) -> String,
-    ) -> Result<Exit, Failure>
+    ) -> Result<Exit, ExitError>
     where
         WithKey<C>: Operation<Reply = Result<R, Error>>,
     {
@@ -114,7 +114,7 @@ impl DaemonClient {
         &self,
         reply: &R,
         text: impl FnOnce(&R) -> String,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<Exit, ExitError> {
         if self.is_json {
             print::json(reply)
         } else {
@@ -122,7 +122,7 @@ impl DaemonClient {
         }
     }
 
-    pub(crate) async fn write<C>(&self, command: C) -> Result<Exit, Failure>
+    pub(crate) async fn write<C>(&self, command: C) -> Result<Exit, ExitError>
     where
         WithKey<C>: Operation<Reply = Result<Written, Error>>,
     {
@@ -134,7 +134,7 @@ impl DaemonClient {
     }
 }
 
-pub(crate) fn refusal(error: OpError) -> Failure {
+pub(crate) fn refusal(error: OpError) -> ExitError {
     // An older node knows the operation, but not all that a request may contain by now.
     let signs = ["malformed: unknown variant", "malformed: unknown field"];
     if signs.iter().any(|it| error.message.contains(it)) {
@@ -146,7 +146,7 @@ pub(crate) fn refusal(error: OpError) -> Failure {
     anyhow!("this host's node cannot do that: it is too old, or is the temporary node of a `dfnode get` or `dfnode exec`, which ends with its command; first start a current one with `dfnode run &`, and leave it running").into()
 }
 
-fn failure(error: Error) -> Failure {
+fn failure(error: Error) -> ExitError {
     let exit = match &error {
         Error::Invalid(_) => Exit::Usage,
         Error::Unauthenticated(_) | Error::Forbidden(_) => Exit::Cluster,
@@ -154,20 +154,20 @@ fn failure(error: Error) -> Failure {
         Error::Source(_, error) => error.into(),
         Error::Failed(_) => Exit::Other,
     };
-    Failure::new(exit, error)
+    ExitError::new(exit, error)
 }
 
 /// Reads a secret from a file. A variable may hold the secret instead of the file's name.
-pub(crate) fn read_key(path: &Path) -> Result<SecretKey, Failure> {
+pub(crate) fn read_key(path: &Path) -> Result<SecretKey, ExitError> {
     let named = path.to_string_lossy();
     if named.contains("dfnode_secret") {
         return named
             .parse()
-            .map_err(|error| Failure::new(Exit::Usage, error));
+            .map_err(|error| ExitError::new(Exit::Usage, error));
     }
-    let text = text_file::read(path).map_err(|error| Failure::new(Exit::Usage, error))?;
+    let text = text_file::read(path).map_err(|error| ExitError::new(Exit::Usage, error))?;
     text.parse()
-        .map_err(|error| Failure::usage(format!("{named}: {error}")))
+        .map_err(|error| ExitError::usage(format!("{named}: {error}")))
 }
 
 pub(crate) fn warn_of_old_hosts(hosts: &[String]) {
@@ -186,7 +186,7 @@ pub(crate) fn warn_of_old_hosts(hosts: &[String]) {
 }
 
 /// Connects to the running node.
-pub(crate) async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failure> {
+pub(crate) async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), ExitError> {
     node_of(args, None).await
 }
 
@@ -194,7 +194,7 @@ pub(crate) async fn node(args: &DataDirArgs) -> Result<(DataDir, Client), Failur
 pub(crate) async fn node_of(
     args: &DataDirArgs,
     config: Option<&Path>,
-) -> Result<(DataDir, Client), Failure> {
+) -> Result<(DataDir, Client), ExitError> {
     let missed = match NodeSearch::of(args.data.as_deref(), config)?.find().await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,
@@ -214,5 +214,5 @@ pub(crate) async fn node_of(
         "no node runs here (looked in {}); start one with `systemctl start dfnode`, or `dfnode run`",
         looked.join(", ")
     );
-    Err(Failure::new(Exit::Other, anyhow!(what)))
+    Err(ExitError::new(Exit::Other, anyhow!(what)))
 }

@@ -12,7 +12,7 @@ use dfnode_daemon::start::defaults;
 use tokio::time::timeout;
 
 use crate::config::{Flags, Settings, Upstream};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 use crate::steer::settings::of_daemon;
 
@@ -20,7 +20,7 @@ use crate::steer::settings::of_daemon;
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `dfnode config check`.
-pub(crate) fn check(flags: Flags) -> Result<Exit, Failure> {
+pub(crate) fn check(flags: Flags) -> Result<Exit, ExitError> {
     let run = NodeArgs::augment_args(clap::Command::new("run"));
     let mut faults = run.get_arguments().filter_map(variable_error).collect();
     match Settings::load_valid(flags, &mut faults) {
@@ -31,12 +31,12 @@ pub(crate) fn check(flags: Flags) -> Result<Exit, Failure> {
         }
         Err(fault) => faults.push(fault),
     }
-    Failure::if_any(faults)?;
+    ExitError::if_any(faults)?;
     print::line("the configuration is valid")
 }
 
 /// `dfnode config print`.
-pub(crate) async fn print(settings: Settings) -> Result<Exit, Failure> {
+pub(crate) async fn print(settings: Settings) -> Result<Exit, ExitError> {
     let cluster = timeout(DAEMON_TIMEOUT, of_daemon(&settings)).await;
     let settings = &settings.with_cluster(&cluster.ok().flatten().unwrap_or_default());
     print::warnings(&settings.warnings);

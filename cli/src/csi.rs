@@ -27,14 +27,14 @@ use tracing::{info, warn};
 
 use self::driver::Driver;
 use crate::args::CsiArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::signals;
 
 /// The pause after a failure to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Serves the kubelet until the process is stopped. Mounted volumes stay.
-pub(crate) async fn command(args: CsiArgs) -> Result<Exit, Failure> {
+pub(crate) async fn command(args: CsiArgs) -> Result<Exit, ExitError> {
     if args.upstream.is_empty() && args.share.is_empty() {
         warn!("no pod can mount anything, because neither --upstream nor --share is given");
     }

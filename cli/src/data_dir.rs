@@ -8,7 +8,7 @@ use dfnode_node::control::{Client, ClientError, SOCKET_NAME};
 use dfnode_node::trusted_path;
 
 use crate::config::{DEFAULT_PATH, SYSTEM_DATA, absolute, data_in_file, user_folders};
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::{print, starting};
 
 /// A possible data folder of a node.
@@ -69,7 +69,7 @@ impl NodeSearch {
     ///
     /// # Errors
     /// If that file has a mistake and names no folder, because the mistake may hide one.
-    pub(crate) fn of(typed: Option<&Path>, config: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn of(typed: Option<&Path>, config: Option<&Path>) -> Result<Self, ExitError> {
         let given = |flag: Option<&Path>, variable| {
             let value = env::var_os(variable).filter(|value| !value.is_empty());
             flag.map(Path::to_owned)

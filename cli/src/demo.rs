@@ -15,7 +15,7 @@ use tokio::time::sleep;
 pub(crate) use self::nodes::become_node;
 use self::nodes::{Node, Nodes};
 use self::source::Source;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::list::view::size;
 use crate::{print, signals};
 
@@ -39,7 +39,7 @@ const PATHS: [&str; 4] = [
 ];
 
 /// Runs the demo until a signal ends it, and removes all that it made.
-pub(crate) async fn command() -> Result<Exit, Failure> {
+pub(crate) async fn command() -> Result<Exit, ExitError> {
     let mut hangups = signals::hangups()?;
     let folder = tempfile::Builder::new()
         .prefix("dfnode-demo-")
@@ -59,7 +59,7 @@ pub(crate) async fn command() -> Result<Exit, Failure> {
     outcome
 }
 
-async fn play(nodes: &mut Nodes) -> Result<Infallible, Failure> {
+async fn play(nodes: &mut Nodes) -> Result<Infallible, ExitError> {
     let source = Source::start(FILE_BYTES, SOURCE_RATE).await?;
     print::line("Starting a source and a cluster on this machine, in a temporary folder.")?;
     let console = nodes.start().await?;
@@ -88,7 +88,7 @@ async fn play(nodes: &mut Nodes) -> Result<Infallible, Failure> {
 }
 
 /// Downloads file `number` on all hosts. Returns the total bytes, and the seconds that the slowest host took.
-async fn crowd(hosts: &[Node], source: &Source, number: usize) -> Result<(u64, f64), Failure> {
+async fn crowd(hosts: &[Node], source: &Source, number: usize) -> Result<(u64, f64), ExitError> {
     let version = (number / PATHS.len() + 1).to_string();
     let url = source.url(&PATHS[number % PATHS.len()].replace('#', &version))?;
     let rates = LATER_RATES.into_iter().cycle().skip(number);

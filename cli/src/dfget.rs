@@ -19,7 +19,7 @@ use tempfile::NamedTempFile;
 
 use crate::args::{Cli, GetArgs, warnings};
 use crate::config::certificates;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::runtime::{one_thread, run_on};
 use crate::{get, print};
 use command_line::CommandLine;
@@ -28,12 +28,12 @@ use command_line::CommandLine;
 pub(crate) const NAME: &str = "dfget";
 
 /// Runs `dfget` with the arguments `words`.
-pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, Failure> {
+pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, ExitError> {
     if words
         .first()
         .is_some_and(|word| word == "server" || word == "daemon")
     {
-        return Err(Failure::usage("start this host's node with `dfnode run`"));
+        return Err(ExitError::usage("start this host's node with `dfnode run`"));
     }
     let line = CommandLine::parse(command_line::from_environment().chain(words).collect())?;
     if line.is_on("--help") || line.operands == ["help"] {
@@ -64,7 +64,7 @@ pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, Failure> {
 }
 
 /// Downloads one file, and creates its folder as Dragonfly does.
-async fn download(line: &CommandLine, args: GetArgs) -> Result<Exit, Failure> {
+async fn download(line: &CommandLine, args: GetArgs) -> Result<Exit, ExitError> {
     let path = get::output_path(&args);
     if line.last("--overwrite") == Some("false") && path.is_file() {
         return Err(anyhow!("{} exists; use --overwrite to replace it", path.display()).into());
@@ -77,7 +77,7 @@ async fn download(line: &CommandLine, args: GetArgs) -> Result<Exit, Failure> {
 }
 
 /// Applies `--cacerts`. `get` takes one file, so several are joined in a temporary one, which is returned.
-fn trust(line: &CommandLine, args: &mut GetArgs) -> Result<Option<NamedTempFile>, Failure> {
+fn trust(line: &CommandLine, args: &mut GetArgs) -> Result<Option<NamedTempFile>, ExitError> {
     let files = line.all("--cacerts").flat_map(|list| list.split(','));
     let mut files: Vec<_> = files.map(PathBuf::from).collect();
     if files.len() <= 1 {
@@ -86,7 +86,7 @@ fn trust(line: &CommandLine, args: &mut GetArgs) -> Result<Option<NamedTempFile>
     }
     let mut bundle = NamedTempFile::new().context("cannot join the files of --cacerts")?;
     for file in files {
-        let pem = certificates(&file).map_err(|error| Failure::new(Exit::Usage, error))?;
+        let pem = certificates(&file).map_err(|error| ExitError::new(Exit::Usage, error))?;
         bundle.write_all(&pem)?;
         writeln!(bundle)?;
     }

@@ -26,11 +26,11 @@ use serde_json::{Value, json};
 use self::node::ExaminedNode;
 use self::page::Check;
 use crate::args::DoctorArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{print, problems};
 
 /// Prints the page. The exit code is 1 if any check fails.
-pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
+pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, ExitError> {
     if args.all {
         let (mut checks, problems) = Box::pin(pulls::of_all_hosts(args)).await?;
         checks.extend(problems.iter().map(Check::of));
@@ -38,7 +38,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
     }
     let root = args.root.as_deref().filter(|root| *root != Path::new("/"));
     if let Some(root) = root.filter(|root| !root.is_dir()) {
-        return Err(Failure::usage(format!(
+        return Err(ExitError::usage(format!(
             "--root: {} is not a folder",
             root.display()
         )));
@@ -79,7 +79,7 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, Failure> {
 }
 
 /// Prints the checks. In JSON they are added to `object`.
-fn show(args: &DoctorArgs, checks: &[Check], mut object: Value) -> Result<Exit, Failure> {
+fn show(args: &DoctorArgs, checks: &[Check], mut object: Value) -> Result<Exit, ExitError> {
     let is_healthy = !checks.iter().any(Check::is_failure);
     let printed = if args.json {
         (object["ok"], object["checks"]) = (json!(is_healthy), json!(checks));

@@ -16,17 +16,17 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use self::own_node::OwnNode;
-use self::variables::Plan;
+use self::variables::EnvPlan;
 use crate::args::{DataDirArgs, ExecArgs};
 use crate::data_dir::NodeSearch;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{client, print, starting};
 
 /// How long a node may take to answer before the program runs without it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the program, and ends this process as that one ended.
-pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
+pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, ExitError> {
     bundle::hide_copied_secrets();
     let mut data_dir = DataDirArgs {
         data: args.node.data.clone(),
@@ -45,16 +45,17 @@ pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, Failure> {
             Err(failure) => view = Err(format!("no node could start: {:#}", failure.error)),
         }
     }
-    let (proxy, mut plan) = match view.and_then(|it| Ok((it.proxy, Plan::for_this_process(&it)?))) {
-        Ok(planned) => planned,
-        Err(why) => {
-            print::note(format!("dfnode: nothing is shared, because {why}"));
-            if let Some(node) = own {
-                Box::pin(node.stop()).await;
+    let (proxy, mut plan) =
+        match view.and_then(|it| Ok((it.proxy, EnvPlan::for_this_process(&it)?))) {
+            Ok(planned) => planned,
+            Err(why) => {
+                print::note(format!("dfnode: nothing is shared, because {why}"));
+                if let Some(node) = own {
+                    Box::pin(node.stop()).await;
+                }
+                child::replace_this_process(&args.command)
             }
-            child::replace_this_process(&args.command)
-        }
-    };
+        };
     for limit in &plan.limits {
         print::note(format!("dfnode: {limit}"));
     }

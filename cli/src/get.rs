@@ -20,12 +20,12 @@ use std::path::PathBuf;
 use dfnode_content::destination::Destination;
 
 use crate::args::GetArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 pub(crate) use context::options;
 
 /// Downloads what `args` name.
-pub(crate) async fn command(args: GetArgs) -> Result<Exit, Failure> {
+pub(crate) async fn command(args: GetArgs) -> Result<Exit, ExitError> {
     // A batch checks its URLs when it has read them all.
     if share::is_asked(&args) || !folder::batch::is_batch(&args) {
         crate::print::warnings(request::revision_warning(&args.store, &args.urls));

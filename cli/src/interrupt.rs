@@ -6,7 +6,7 @@ use anyhow::anyhow;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::signals;
 
 /// How long a write may take to end after Ctrl-C.
@@ -15,8 +15,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs `work` until it ends or is interrupted.
 pub(crate) async fn interruptible(
     stop: &CancellationToken,
-    work: impl Future<Output = Result<Exit, Failure>>,
-) -> Result<Exit, Failure> {
+    work: impl Future<Output = Result<Exit, ExitError>>,
+) -> Result<Exit, ExitError> {
     let mut work = Box::pin(work);
     tokio::select! {
         biased;
@@ -30,7 +30,7 @@ pub(crate) async fn interruptible(
 }
 
 /// The failure for Ctrl-C.
-pub(crate) fn interrupted() -> Failure {
+pub(crate) fn interrupted() -> ExitError {
     let what = "interrupted; verified data is kept, and the same command resumes";
-    Failure::new(Exit::Interrupted, anyhow!(what))
+    ExitError::new(Exit::Interrupted, anyhow!(what))
 }

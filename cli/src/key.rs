@@ -4,11 +4,11 @@ use dfnode_daemon::key;
 use dfnode_node::cluster_key::Token;
 
 use crate::args::KeyCommand;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 /// `dfnode key …`.
-pub(crate) fn command(command: KeyCommand) -> Result<Exit, Failure> {
+pub(crate) fn command(command: KeyCommand) -> Result<Exit, ExitError> {
     match command {
         KeyCommand::New => print::line(Token::generate()),
         KeyCommand::Show(args) => {

@@ -24,7 +24,7 @@ use dfnode_view::problems::Severity;
 use self::removal::Removal;
 use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
 use crate::client::{DaemonClient, node};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::request::preparer::RequestPreparer;
 use crate::value_parsers::RemoveTarget;
 use crate::{print, problems};
@@ -32,7 +32,7 @@ use crate::{print, problems};
 const DOCKER_SOCKET: &str = "/run/docker.sock";
 
 /// `dfnode status`.
-pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Failure> {
+pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, ExitError> {
     let (data_dir, mut client) = node(&args.data_dir).await?;
     let status = client.status().await?;
     let warnings = client.warnings().await?;
@@ -84,7 +84,7 @@ async fn unused_proxy(client: &mut Client) -> Option<String> {
 }
 
 /// `dfnode peers`.
-pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
+pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, ExitError> {
     let (_, mut client) = node(&args.data_dir).await?;
     let peers = client.peers().await?;
     if args.json {
@@ -96,7 +96,7 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, Failure> {
 }
 
 /// `dfnode tasks`.
-pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
+pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, ExitError> {
     let tasks = all_tasks(&args.data_dir).await?;
     if args.json {
         return print::json(&json::tasks(&tasks));
@@ -105,7 +105,7 @@ pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, Failure> {
 }
 
 /// Gets the tasks page by page, which spares the node's memory.
-async fn all_tasks(data_dir: &DataDirArgs) -> Result<Vec<TaskView>, Failure> {
+async fn all_tasks(data_dir: &DataDirArgs) -> Result<Vec<TaskView>, ExitError> {
     let (_, mut client) = node(data_dir).await?;
     let mut tasks = Vec::<TaskView>::new();
     loop {
@@ -120,7 +120,7 @@ async fn all_tasks(data_dir: &DataDirArgs) -> Result<Vec<TaskView>, Failure> {
 }
 
 /// `dfnode rm`.
-pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
+pub(crate) async fn remove(args: RmArgs) -> Result<Exit, ExitError> {
     let removal = match &args.what {
         None => {
             let mut tasks = all_tasks(&args.data_dir).await?;
@@ -147,8 +147,8 @@ pub(crate) async fn remove(args: RmArgs) -> Result<Exit, Failure> {
 }
 
 /// Removes the first spelling of `target` that matches. If none does, the outcome is that of the user's own.
-async fn remove_in_any_spelling(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
-    let is_final = |outcome: &Result<Removal, Failure>| match outcome {
+async fn remove_in_any_spelling(args: &RmArgs, target: &Target) -> Result<Removal, ExitError> {
+    let is_final = |outcome: &Result<Removal, ExitError>| match outcome {
         Ok(removal) => removal.has_matched(),
         Err(failure) => failure.exit != Exit::NotFound,
     };
@@ -164,11 +164,11 @@ async fn remove_in_any_spelling(args: &RmArgs, target: &Target) -> Result<Remova
     first
 }
 
-async fn remove_named(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
+async fn remove_named(args: &RmArgs, target: &Target) -> Result<Removal, ExitError> {
     let is_selected = args.filter.is_some() || !args.tag.is_empty();
     let Some(url) = url_of_task(target) else {
         if is_selected {
-            return Err(Failure::usage(NEEDS_FILE));
+            return Err(ExitError::usage(NEEDS_FILE));
         }
         return removal::remove_target(args, target).await;
     };
@@ -205,7 +205,7 @@ fn ids(tasks: &[TaskView]) -> Vec<TaskId> {
 }
 
 /// Finds the only task whose id starts with `id`.
-fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
+fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, ExitError> {
     let mut found = tasks
         .iter()
         .copied()
@@ -216,9 +216,9 @@ fn find_task(tasks: &[TaskId], id: &str) -> Result<TaskId, Failure> {
             let what = format!(
                 "no cached file or download on this host has the id {id}; `dfnode tasks` lists the ids"
             );
-            Err(Failure::new(Exit::NotFound, anyhow!(what)))
+            Err(ExitError::new(Exit::NotFound, anyhow!(what)))
         }
-        (Some(_), Some(_)) => Err(Failure::usage(format!(
+        (Some(_), Some(_)) => Err(ExitError::usage(format!(
             "several ids begin with {id}; `dfnode tasks --json` shows the full ids"
         ))),
     }

@@ -40,7 +40,7 @@ use args::{
     with_examples,
 };
 use config::{Flags, Settings};
-use exit::{Exit, Failure};
+use exit::{Exit, ExitError};
 use runtime::{of_service, one_thread, raise_file_limit, run_on};
 
 fn main() -> ExitCode {
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs the command line `words`, which begins with the program's name.
-fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
+fn dfnode(words: &[OsString]) -> Result<Exit, ExitError> {
     let parser = args::with_groups(with_examples(ignore_empty_variables(Cli::command())));
     let explain = |error| foreign_flags::explain(error, words);
     let matches = parser.try_get_matches_from(words).map_err(explain)?;
@@ -77,7 +77,7 @@ fn dfnode(words: &[OsString]) -> Result<Exit, Failure> {
     dispatch(cli, leaf(&matches))
 }
 
-fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, Failure> {
+fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, ExitError> {
     let flags = |args: Box<NodeArgs>| Flags::new(*args, cli.log.clone(), matches.clone());
     match cli.command {
         Command::Demo(args) if !args.node.is_empty() => demo::become_node(&args.node),

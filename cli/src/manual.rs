@@ -13,11 +13,11 @@ use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
 use crate::args::{Cli, with_examples};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 /// Writes one man page for each command into `folder`.
-pub(crate) fn write_pages(folder: &Path) -> Result<Exit, Failure> {
+pub(crate) fn write_pages(folder: &Path) -> Result<Exit, ExitError> {
     let mut dfnode = with_examples(Cli::command()).disable_help_subcommand(true);
     dfnode.build();
     fs::create_dir_all(folder)
@@ -44,7 +44,7 @@ fn write_tree(command: &Command, folder: &Path) -> io::Result<()> {
 }
 
 /// Prints the completion script for `shell`.
-pub(crate) fn print_completions(shell: Shell) -> Result<Exit, Failure> {
+pub(crate) fn print_completions(shell: Shell) -> Result<Exit, ExitError> {
     // The generator panics if a write fails, so it does not get stdout.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "dfnode", &mut script);

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use dfnode_base::redact;
 use serde::Serialize;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// A write to stdout failed.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +14,7 @@ use crate::exit::{Exit, Failure};
 pub(crate) struct PrintError(#[from] io::Error);
 
 /// Writes a line to stdout.
-pub(crate) fn line(what: impl Display) -> Result<Exit, Failure> {
+pub(crate) fn line(what: impl Display) -> Result<Exit, ExitError> {
     let mut out = io::stdout().lock();
     let written = writeln!(out, "{what}").and_then(|()| out.flush());
     written.map_err(PrintError)?;
@@ -22,7 +22,7 @@ pub(crate) fn line(what: impl Display) -> Result<Exit, Failure> {
 }
 
 /// Writes `what` to stdout as it is.
-pub(crate) fn text(what: &str) -> Result<Exit, Failure> {
+pub(crate) fn text(what: &str) -> Result<Exit, ExitError> {
     let mut out = io::stdout().lock();
     let written = out.write_all(what.as_bytes()).and_then(|()| out.flush());
     written.map_err(PrintError)?;
@@ -30,7 +30,7 @@ pub(crate) fn text(what: &str) -> Result<Exit, Failure> {
 }
 
 /// Writes pretty-printed JSON to stdout.
-pub(crate) fn json<T: Serialize>(what: &T) -> Result<Exit, Failure> {
+pub(crate) fn json<T: Serialize>(what: &T) -> Result<Exit, ExitError> {
     line(serde_json::to_string_pretty(what)?)
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn to_stderr(text: &str) {
 }
 
 /// Whether `failure` means that the reader of stdout closed the pipe.
-pub(crate) fn is_broken_pipe(failure: &Failure) -> bool {
+pub(crate) fn is_broken_pipe(failure: &ExitError) -> bool {
     failure
         .error
         .chain()
@@ -75,9 +75,9 @@ mod tests {
     #[test]
     fn only_broken_stdout_pipes_are_ignored() {
         let broken = || io::Error::from(io::ErrorKind::BrokenPipe);
-        let printed: Failure = PrintError(broken()).into();
+        let printed: ExitError = PrintError(broken()).into();
         assert!(is_broken_pipe(&printed));
-        let other: Failure = broken().into();
+        let other: ExitError = broken().into();
         assert!(!is_broken_pipe(&other));
     }
 }

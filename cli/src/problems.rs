@@ -16,7 +16,7 @@ use dfnode_view::problems::{Finding, Problem, ProblemKind, Severity};
 use indicatif::HumanDuration;
 
 use crate::data_dir::DataDir;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 /// The problems of the node in `data_dir`. An older release and the node of a download have only their `warnings`.
@@ -85,7 +85,7 @@ pub(crate) fn text(problems: &[Problem]) -> String {
 }
 
 /// The exit code of a command that has `printed` its page. A closed pipe must not turn a failed check into success.
-pub(crate) fn exit(printed: Result<Exit, Failure>, has_failed: bool) -> Result<Exit, Failure> {
+pub(crate) fn exit(printed: Result<Exit, ExitError>, has_failed: bool) -> Result<Exit, ExitError> {
     match printed {
         Err(failure) if !print::is_broken_pipe(&failure) => Err(failure),
         _ if has_failed => Ok(Exit::Other),

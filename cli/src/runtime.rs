@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::args::LogArgs;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::signals;
 
 /// How long to wait for blocking threads at exit.
@@ -32,7 +32,7 @@ fn run_erased<T>(runtime: Runtime, command: Pin<&mut dyn Future<Output = T>>) ->
 }
 
 /// Starts logging and builds a single-threaded runtime, which starts quickly, for a client command.
-pub(crate) fn one_thread(log: &LogArgs) -> Result<Runtime, Failure> {
+pub(crate) fn one_thread(log: &LogArgs) -> Result<Runtime, ExitError> {
     log::start(log.log_format, log.log_level.as_deref(), log::QUIET_LEVEL)?;
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
@@ -49,7 +49,7 @@ pub(crate) fn raise_file_limit() {
 }
 
 /// Like [`one_thread`], for a command that logs its work as a daemon does.
-pub(crate) fn of_service(log: &LogArgs) -> Result<Runtime, Failure> {
+pub(crate) fn of_service(log: &LogArgs) -> Result<Runtime, ExitError> {
     log::start(log.log_format, log.log_level.as_deref(), log::DEFAULT_LEVEL)?;
     Ok(Builder::new_current_thread().enable_all().build()?)
 }

@@ -8,18 +8,18 @@ use std::path::{Component, Path, PathBuf};
 
 use dfnode_daemon::settings::StatusAddr;
 use dfnode_engines::engine::{Engine, Mode};
-use dfnode_engines::inspect::Survey;
+use dfnode_engines::inspect::HostInspector;
 use dfnode_engines::{Host, Plan, apply, probe, report};
 use dfnode_node::get::HeaderRole;
 use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::SetupArgs;
 use crate::config::{node_folder, read_default_file};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{ca, print};
 
 /// `dfnode setup …`.
-pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
+pub(crate) fn command(args: &SetupArgs) -> Result<Exit, ExitError> {
     check(args)?;
     if args.undo {
         let host = Host::new(&args.root, print::note);
@@ -33,7 +33,7 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
         Some(_) => (PathBuf::new(), Ok(())),
         None => (node_folder(args.data.as_deref())?, probe::check(proxy)),
     };
-    let survey = Survey {
+    let survey = HostInspector {
         hosts_dir: args.hosts_dir.clone(),
         ..survey(&args.root, proxy, &data)
     };
@@ -61,12 +61,12 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, Failure> {
     Ok(Exit::Ok)
 }
 
-fn check(args: &SetupArgs) -> Result<(), Failure> {
+fn check(args: &SetupArgs) -> Result<(), ExitError> {
     if matches!(args.engine, Engine::Podman | Engine::Crio)
         && args.mode == Some(Mode::Mirror)
         && !args.undo
     {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "podman and CRI-O do not tell a mirror which registry an image is from; use --mode proxy",
         ));
     }
@@ -74,12 +74,12 @@ fn check(args: &SetupArgs) -> Result<(), Failure> {
         return Ok(());
     };
     if args.engine != Engine::Containerd || args.mode == Some(Mode::Proxy) {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--hosts-dir is only for containerd in mirror mode",
         ));
     }
     if !folder.is_absolute() || folder.components().any(|part| part == Component::ParentDir) {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--hosts-dir needs the folder's absolute path on the host, such as /etc/containerd/certs.d",
         ));
     }
@@ -90,20 +90,20 @@ fn check(args: &SetupArgs) -> Result<(), Failure> {
 fn proxy_addr(
     typed: Option<StatusAddr>,
     in_file: Option<StatusAddr>,
-) -> Result<SocketAddr, Failure> {
+) -> Result<SocketAddr, ExitError> {
     match typed.or(in_file) {
         Some(StatusAddr::At(proxy)) => Ok(proxy),
         None => Ok(dfnode_proxy::Config::new(PathBuf::new()).listen),
-        Some(StatusAddr::Off) => Err(Failure::usage(
+        Some(StatusAddr::Off) => Err(ExitError::usage(
             "the proxy is off: there is nothing for an engine to pull through; give its address with --proxy",
         )),
     }
 }
 
 /// Describes the host under `root`, whose node has this proxy address and data folder.
-pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
+pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> HostInspector {
     let file = read_default_file().ok().flatten().unwrap_or_default();
-    Survey {
+    HostInspector {
         host: Host::new(root, print::note),
         proxy,
         certificate: Ca::certificate_path(data),
@@ -115,7 +115,7 @@ pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> Survey {
     }
 }
 
-fn make_changes(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<(), Failure> {
+fn make_changes(args: &SetupArgs, survey: &HostInspector, data: &Path) -> Result<(), ExitError> {
     let authority = || match ca::load_or_create(data) {
         Ok(ca) => Ok(ca.pem().to_owned()),
         Err(failure) => Err(failure.error),
@@ -130,7 +130,7 @@ fn make_changes(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<(), Fa
     Ok(())
 }
 
-fn write(args: &SetupArgs, survey: &Survey, data: &Path) -> Result<Exit, Failure> {
+fn write(args: &SetupArgs, survey: &HostInspector, data: &Path) -> Result<Exit, ExitError> {
     make_changes(args, survey, data)?;
     let mut exit = Exit::Ok;
     for plan in survey.plans(args.engine, args.mode)? {

@@ -22,11 +22,11 @@ use dfnode_content::image::{RegistryLogin, StoredLogin};
 use self::format::{table_or, time};
 use crate::args::SteerCommand;
 use crate::client::{DaemonClient, warn_of_old_hosts};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::request::preparer::RequestPreparer;
 
 /// Runs one of the commands.
-pub(crate) async fn command(command: SteerCommand) -> Result<Exit, Failure> {
+pub(crate) async fn command(command: SteerCommand) -> Result<Exit, ExitError> {
     match command {
         SteerCommand::Share(args) => Box::pin(share::share(&args)).await,
         SteerCommand::Unshare {
@@ -92,7 +92,7 @@ async fn login_for_tag(rule: &str) -> Option<RegistryLogin> {
 }
 
 /// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.
-async fn block(steer: &DaemonClient, rule: &str, reason: &str) -> Result<Exit, Failure> {
+async fn block(steer: &DaemonClient, rule: &str, reason: &str) -> Result<Exit, ExitError> {
     share::warn_of_namesakes(steer, &[rule]).await;
     let login = if steer.check_trust().is_ok() {
         login_for_tag(rule).await
@@ -138,7 +138,7 @@ fn unblock_text(change: &BlockChange) -> String {
     change_text(change) + "if the block has ended a pin or removed its files, make that pin again\n"
 }
 
-async fn blocks(steer: &DaemonClient) -> Result<Exit, Failure> {
+async fn blocks(steer: &DaemonClient) -> Result<Exit, ExitError> {
     let shown = steer.show(ListBlocks {}, |blocks| {
         let rows = blocks.iter().map(|it| {
             [
@@ -167,7 +167,7 @@ fn name_of_rule(rule: &str) -> String {
     dfnode_source::image_names::shown(rule)
 }
 
-async fn hosts(steer: &DaemonClient) -> Result<Exit, Failure> {
+async fn hosts(steer: &DaemonClient) -> Result<Exit, ExitError> {
     let shown = steer.show(ListHosts::default(), |hosts| {
         let rows = hosts.iter().map(|it| {
             let labels: Vec<_> = it
@@ -192,7 +192,7 @@ async fn hosts(steer: &DaemonClient) -> Result<Exit, Failure> {
     shown.await
 }
 
-async fn audit(steer: &DaemonClient) -> Result<Exit, Failure> {
+async fn audit(steer: &DaemonClient) -> Result<Exit, ExitError> {
     let shown = steer.show(ReadAudit {}, |lines| {
         let rows = lines.iter().map(|it| {
             let what = it.refused.as_ref().map_or_else(

@@ -27,7 +27,7 @@ use serde_json::json;
 pub(crate) use self::overview::{cache_text, state_text};
 use crate::args::{LsArgs, SteerArgs, ViewCommand};
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::list::table::table;
 use crate::{client, get, print, problems};
 
@@ -35,7 +35,7 @@ use crate::{client, get, print, problems};
 const NAMED_HOLDERS: usize = 3;
 
 /// Runs one of the commands.
-pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
+pub(crate) async fn command(command: ViewCommand) -> Result<Exit, ExitError> {
     match command {
         ViewCommand::Ls(args) => Box::pin(ls(args)).await,
         ViewCommand::Why {
@@ -60,7 +60,7 @@ pub(crate) async fn command(command: ViewCommand) -> Result<Exit, Failure> {
 }
 
 /// `dfnode why --files`.
-async fn list_files(steer: &DaemonClient, question: ExplainDownload) -> Result<Exit, Failure> {
+async fn list_files(steer: &DaemonClient, question: ExplainDownload) -> Result<Exit, ExitError> {
     let subject = steer.call(question).await?.download.subject;
     let within = if subject.has_files {
         Some(subject.id)
@@ -68,7 +68,7 @@ async fn list_files(steer: &DaemonClient, question: ExplainDownload) -> Result<E
         subject.within
     };
     let Some(within) = within else {
-        return Err(Failure::usage(format!(
+        return Err(ExitError::usage(format!(
             "{} was downloaded by itself, and has no files; leave out --files",
             subject.name
         )));
@@ -100,7 +100,7 @@ async fn say_meaning(steer: &DaemonClient, name: &str) {
 }
 
 /// `dfnode status --all`.
-pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, Failure> {
+pub(crate) async fn status(args: &SteerArgs, is_check: bool) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(args).await?;
     let limit = Some(if args.json {
         MAX_ROWS
@@ -146,7 +146,7 @@ pub(crate) async fn all_hosts(steer: &DaemonClient) -> Vec<Host> {
     all
 }
 
-async fn ls(args: LsArgs) -> Result<Exit, Failure> {
+async fn ls(args: LsArgs) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(&args.common).await?;
     let named = args.within.as_deref().or(args.search.as_deref());
     // Any other text may be a part of the name of any model.

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use ed25519_dalek::{Signer, SigningKey};
 
 use crate::wire::{
-    Answer, Datagram, Dst, Header, Item, Last, MAX_CLOCK, MemberState, Message, Open, Payload,
-    Record, Unsigned, events_datagram, split_aged_items, split_items, split_records, swim_datagram,
+    Datagram, Dst, Header, Item, MAX_CLOCK, MemberState, Message, Payload, Record, SyncFinish,
+    SyncRequest, SyncResponse, Unsigned, events_datagram, split_aged_items, split_items,
+    split_records, swim_datagram,
 };
 use crate::{
     Config, EventKind, Gossip, Labels, MAX_ADDRS, MAX_BODY_BYTES, MAX_DATAGRAM_BYTES,
@@ -77,22 +78,22 @@ pub fn item(bytes: &[u8]) {
 
 /// Checks that the three push/pull messages survive a round trip.
 pub fn sync(bytes: &[u8]) {
-    if let Ok(open) = Open::read(bytes) {
+    if let Ok(open) = SyncRequest::read(bytes) {
         let again = open.to_bytes();
         assert!(open.me.is_reachable() && again.len() <= bytes.len());
-        assert_eq!(Open::read(&again), Ok(open));
+        assert_eq!(SyncRequest::read(&again), Ok(open));
     }
-    if let Ok(answer) = Answer::read(bytes) {
+    if let Ok(answer) = SyncResponse::read(bytes) {
         let again = answer.to_bytes();
         assert!(answer.me.is_reachable() && again.len() <= bytes.len());
         load(&answer.load);
-        assert_eq!(Answer::read(&again), Ok(answer));
+        assert_eq!(SyncResponse::read(&again), Ok(answer));
     }
-    if let Ok(last) = Last::read(bytes) {
+    if let Ok(last) = SyncFinish::read(bytes) {
         let again = last.to_bytes();
         assert!(last.me.is_reachable() && again.len() <= bytes.len());
         load(&last.load);
-        assert_eq!(Last::read(&again), Ok(last));
+        assert_eq!(SyncFinish::read(&again), Ok(last));
     }
 }
 
@@ -117,7 +118,7 @@ fn records(bytes: &[u8]) {
 /// Drives the state machine with arbitrary packets, push/pulls, timeouts and local calls.
 pub fn machine(bytes: &[u8]) {
     let mut input = Input(bytes);
-    let mut bench = Bench::new();
+    let mut bench = Harness::new();
     while let Some(step) = input.byte() {
         bench.step(step, &mut input);
         bench.drain();
@@ -126,7 +127,7 @@ pub fn machine(bytes: &[u8]) {
 }
 
 /// A state machine and the state implied by its outputs.
-struct Bench {
+struct Harness {
     gossip: Gossip,
     now: Now,
     up: BTreeSet<PeerId>,
@@ -159,7 +160,7 @@ fn member(number: u8, generation: u8) -> Member {
     }
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
         let now = Now::from_micros(1_000_000);
         Self {
@@ -190,19 +191,19 @@ impl Bench {
             }
             3 => {
                 let open = input.chunk();
-                let from = Open::read(open).map_or(stranger, |open| open.me.peer);
+                let from = SyncRequest::read(open).map_or(stranger, |open| open.me.peer);
                 let answer = self.gossip.sync_answer(self.now, from, open);
-                bounded(answer, |bytes| Answer::read(bytes).is_ok());
+                bounded(answer, |bytes| SyncResponse::read(bytes).is_ok());
             }
             4 => {
                 let answer = input.chunk();
-                let from = Answer::read(answer).map_or(stranger, |answer| answer.me.peer);
+                let from = SyncResponse::read(answer).map_or(stranger, |answer| answer.me.peer);
                 let last = self.gossip.sync_finish(self.now, from, answer);
-                bounded(last, |bytes| Last::read(bytes).is_ok());
+                bounded(last, |bytes| SyncFinish::read(bytes).is_ok());
             }
             5 => {
                 let last = input.chunk();
-                let from = Last::read(last).map_or(stranger, |last| last.me.peer);
+                let from = SyncFinish::read(last).map_or(stranger, |last| last.me.peer);
                 let _ = self.gossip.sync_close(self.now, from, last);
             }
             6 => {

@@ -2,22 +2,22 @@
 //!
 //! A slot (subject, origin, kind) holds the write with the highest clock. The raw bytes break ties, so that all nodes
 //! agree. A withdrawn slot stays as a tombstone until no node can resurrect the old content. The store is limited per
-//! subject, per origin and in total. At a limit, every node evicts the slot with the lowest [`Rank`].
+//! subject, per origin and in total. At a limit, every node evicts the slot with the lowest [`EvictionRank`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::wire::{Buckets, Digest, EVENT_BUCKETS, Item};
+use crate::wire::{BucketSet, Digest, EVENT_BUCKETS, Item};
 use crate::{Event, EventKind, Now, PeerId, Subject};
 
 mod absent;
 mod slot;
 
 use absent::AbsentOrigins;
+use slot::{EvictionRank, Slot, is_claim, is_removal, is_tombstone};
 pub(crate) use slot::{Key, expires_on_restart};
-use slot::{Rank, Slot, is_claim, is_removal, is_tombstone};
 
 /// Maximum number of slots.
 pub const MAX_SLOTS: usize = 65_536;
@@ -37,8 +37,8 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) struct Slots {
     by_key: BTreeMap<Key, Slot>,
-    ranks: BTreeSet<Rank>,
-    by_origin: BTreeMap<PeerId, BTreeSet<Rank>>,
+    ranks: BTreeSet<EvictionRank>,
+    by_origin: BTreeMap<PeerId, BTreeSet<EvictionRank>>,
     /// Tombstones by expiry time.
     expiries: BTreeSet<(Now, Key)>,
     gone: AbsentOrigins,
@@ -134,7 +134,7 @@ impl Slots {
         let forget =
             is_tombstone(&item.event).then(|| now + self.keep_tombstones.saturating_sub(age));
         let slot = Slot::new(item, now, age, forget);
-        let rank = Rank::new(&key, &slot);
+        let rank = EvictionRank::new(&key, &slot);
         if !self.by_key.contains_key(&key) && !self.make_room(&rank) {
             return false;
         }
@@ -194,7 +194,7 @@ impl Slots {
     pub(crate) fn in_buckets(
         &self,
         now: Now,
-        buckets: Buckets,
+        buckets: BucketSet,
     ) -> impl Iterator<Item = (Duration, &Bytes)> {
         let slots = self.by_key.iter();
         let mut due: Vec<(usize, &Slot)> = slots
@@ -259,10 +259,10 @@ impl Slots {
     }
 
     /// Makes room for a new slot of this rank; false if it ranks lowest itself.
-    fn make_room(&mut self, rank: &Rank) -> bool {
-        let about: Vec<Rank> = self
+    fn make_room(&mut self, rank: &EvictionRank) -> bool {
+        let about: Vec<EvictionRank> = self
             .about(&rank.key().subject)
-            .map(|(key, slot)| Rank::new(key, slot))
+            .map(|(key, slot)| EvictionRank::new(key, slot))
             .collect();
         let of_origin = self.by_origin.get(&rank.key().origin);
         let crowded = [
@@ -271,7 +271,7 @@ impl Slots {
                 .then(|| of_origin.and_then(|ranks| ranks.first().copied())),
             (self.ranks.len() >= MAX_SLOTS).then(|| self.ranks.first().copied()),
         ];
-        let lowest: BTreeSet<Rank> = crowded.into_iter().flatten().flatten().collect();
+        let lowest: BTreeSet<EvictionRank> = crowded.into_iter().flatten().flatten().collect();
         if lowest.iter().any(|lowest| lowest > rank) {
             return false;
         }
@@ -287,7 +287,7 @@ impl Slots {
         }
     }
 
-    fn put(&mut self, key: Key, rank: Rank, slot: Slot) {
+    fn put(&mut self, key: Key, rank: EvictionRank, slot: Slot) {
         self.digest[key.bucket()] ^= slot.hash;
         self.by_origin.entry(key.origin).or_default().insert(rank);
         self.ranks.insert(rank);
@@ -298,7 +298,7 @@ impl Slots {
 
     fn take(&mut self, key: &Key) -> Option<Slot> {
         let slot = self.by_key.remove(key)?;
-        let rank = Rank::new(key, &slot);
+        let rank = EvictionRank::new(key, &slot);
         self.digest[key.bucket()] ^= slot.hash;
         self.ranks.remove(&rank);
         if let Some(forget) = slot.forget {

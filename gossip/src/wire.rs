@@ -20,11 +20,13 @@ pub use datagram::datagram_sender;
 pub(crate) use datagram::{
     Datagram, MAX_EVENTS_BYTES, MAX_SWIM_BYTES, events_datagram, swim_datagram,
 };
-pub(crate) use digest::{Buckets, Digest, EVENT_BUCKETS, MEMBER_BUCKETS, short_hash};
+pub(crate) use digest::{BucketSet, Digest, EVENT_BUCKETS, MEMBER_BUCKETS, short_hash};
 pub(crate) use item::{Item, KindCode, MAX_CLOCK, Unsigned, split_items};
 pub(crate) use record::{MemberState, Record, member_hash};
 pub(crate) use swim::{Dst, Header, Message};
-pub(crate) use sync::{Answer, Last, Open, Packer, Payload, split_aged_items, split_records};
+pub(crate) use sync::{
+    Payload, PayloadBuilder, SyncFinish, SyncRequest, SyncResponse, split_aged_items, split_records,
+};
 
 /// The version of all layouts here.
 pub(crate) const VERSION: u8 = 1;

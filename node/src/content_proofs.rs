@@ -39,14 +39,14 @@ pub(crate) fn of(stored: &TaskSummary, with_supplier: bool) -> Option<(Url, Vec<
 }
 
 /// Notes the proofs of a download's task when that download ends.
-pub(crate) struct Recorder {
+pub(crate) struct ProofRecorder {
     node: Weak<Operations>,
     store: Weak<Store>,
     /// A range is delivered before the digest has matched.
     is_whole: bool,
 }
 
-impl Recorder {
+impl ProofRecorder {
     pub(crate) fn new(node: &Arc<Operations>, store: &Weak<Store>, request: &Fetch) -> Self {
         Self {
             node: Arc::downgrade(node),

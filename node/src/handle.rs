@@ -13,7 +13,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_base::metrics::{MetricRow, Metrics};
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
-use dfnode_source::hubs::{File, HubPath, Question};
+use dfnode_source::hubs::{File, FileQuery, HubPath};
 use dfnode_source::is_web;
 use dfnode_source::pack::is_in_store;
 use dfnode_store::notes::{Found, Note, Reach};
@@ -32,11 +32,11 @@ use crate::ops::row::Row;
 use crate::ops::shares::make_if_empty;
 use crate::ops::{
     AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
-    Principal, Remove, RunCheckup, ShowStatus, Survey, Topic, survey,
+    Principal, RemoveOperation, RunCheckup, ShowStatus, Survey, Topic, survey,
 };
 use crate::settings::Settings;
 use crate::telemetry::completion::DownloadStart;
-use crate::telemetry::journal::Ticket;
+use crate::telemetry::journal::DownloadTicket;
 use crate::{Warning, content_proofs, packs};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
@@ -72,7 +72,7 @@ impl Handle {
         let (sender, download) = Download::channel();
         let ticket = self.ops.news.journal.begin(caller, &request, &download);
         let begun = DownloadStart::new(&self.ops, caller, &request, ticket);
-        let proofs = content_proofs::Recorder::new(&self.ops, &self.store, &request);
+        let proofs = content_proofs::ProofRecorder::new(&self.ops, &self.store, &request);
         download.on_end(move |ending| {
             proofs.finish(&ending);
             begun.finish(&ending);
@@ -103,7 +103,7 @@ impl Handle {
         self,
         caller: Caller,
         mut request: Fetch,
-        ticket: Ticket,
+        ticket: DownloadTicket,
         sender: Arc<DownloadSender>,
     ) -> Result<(), GetError> {
         if let Err(error) = check_header_count(&request.headers) {
@@ -235,7 +235,7 @@ impl Handle {
         &self,
         request: &Fetch,
         place: &HubPath,
-        question: Question,
+        question: FileQuery,
     ) -> Result<File, SourceFailure> {
         self.ops.sources.describe(request, place, question).await
     }
@@ -411,7 +411,7 @@ impl Handle {
             self.call(Principal::Program, AnnounceRemoval(request.what))
                 .await
         } else {
-            self.call(Principal::User(caller), Remove(request.what))
+            self.call(Principal::User(caller), RemoveOperation(request.what))
                 .await
         };
         outcome.map_err(|error| RemoveError::Internal {

@@ -381,7 +381,10 @@ impl<'a> Hooks<'a> {
     /// If the task is unknown or in use, or the node is stopping.
     #[dfnode_base::compiled_once]
     pub async fn remove(&self, who: Principal, task: TaskId) -> Result<u64, RemoveError> {
-        let outcome = self.0.call(who, ops::Remove(TaskName::Id(task))).await;
+        let outcome = self
+            .0
+            .call(who, ops::RemoveOperation(TaskName::Id(task)))
+            .await;
         let outcome = outcome.map_err(|error| RemoveError::Internal {
             what: error.message,
         })?;

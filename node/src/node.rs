@@ -174,7 +174,7 @@ impl Node {
     #[dfnode_base::compiled_once(Sync)]
     async fn begin(config: Config, options: &StartOptions) -> Result<Self, StartError> {
         let now = Clock::now();
-        let resources = Resources::open(&config, options)?;
+        let resources = StartupResources::open(&config, options)?;
         let listeners = Listeners::bind(&config, options).await?;
         let listen = resources.transport.local_addr();
         let status = listeners.status_addr();
@@ -336,7 +336,7 @@ impl Drop for Node {
 }
 
 /// The store, identity and sockets that a node opens at startup.
-struct Resources {
+struct StartupResources {
     store: Store,
     stored: StoredTasks,
     events: mpsc::UnboundedReceiver<StoreEvent>,
@@ -347,7 +347,7 @@ struct Resources {
     incoming: Incoming,
 }
 
-impl Resources {
+impl StartupResources {
     fn open(config: &Config, options: &StartOptions) -> Result<Self, StartError> {
         let unusable = |path: PathBuf| move |source| StartError::Folder { path, source };
         folder::make_trusted(&config.data, FOLDER_MODE).map_err(unusable(config.data.clone()))?;

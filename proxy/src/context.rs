@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_content::catalogue::notes::Notes;
 use dfnode_content::registry::authorization_cache::Key;
-use dfnode_content::registry::{Base, Registries};
+use dfnode_content::registry::{Base, RegistryState};
 use dfnode_content::upstream::credential::Credential;
 use dfnode_content::upstream::{Client, Event, ExpiringMap, KeyedLocks};
 use dfnode_node::Handle;
@@ -23,7 +23,7 @@ use tracing::{debug, info, warn};
 use crate::bypass::{Bypass, Bypasses};
 use crate::config::{Config, Rule, Timeouts};
 use crate::drain::Drain;
-use crate::hub::Hubs;
+use crate::hub::HubState;
 use crate::intercept::ca::Ca;
 use crate::intercept::leaf::LeafCache;
 use crate::intercept::rejections::CertificateRejections;
@@ -34,7 +34,7 @@ use crate::serve::sha512::CorruptBlobs;
 use crate::serve::shared_image::Layout;
 use crate::setup_warnings::SetupCheckState;
 use crate::stats::Stats;
-use crate::tools::{Servers, StoreUrl, Tools};
+use crate::tools::{ServerIndex, StoreUrl, Tools};
 use crate::usage::Accounts;
 
 /// How long a client may try to resume a response that was aborted for its wrong bytes.
@@ -54,7 +54,7 @@ pub(crate) struct ProxyContext {
     pub(crate) listen: SocketAddr,
     /// The client for upstreams. On a listener for pods it has an allowlist.
     pub(crate) client: Arc<Client>,
-    pub(crate) registries: Arc<Registries>,
+    pub(crate) registries: Arc<RegistryState>,
     /// The version of each file that its source last gave to a pod.
     pub(crate) given_to_pods: ExpiringMap<TaskId, VersionId>,
     /// The confirmed version of a public file that a client got last, by the hash of its URL.
@@ -70,8 +70,8 @@ pub(crate) struct ProxyContext {
     pub(crate) probing: KeyedLocks<Authority>,
     pub(crate) corrupt_blobs: CorruptBlobs,
     pub(crate) rules: watch::Sender<Vec<Rule>>,
-    servers: watch::Sender<Arc<Servers>>,
-    pub(crate) hubs: Hubs,
+    servers: watch::Sender<Arc<ServerIndex>>,
+    pub(crate) hubs: HubState,
     pub(crate) notes: Arc<Notes>,
     pub(crate) s3_grants: Grants,
     pub(crate) s3_readers: Readers,
@@ -88,7 +88,7 @@ pub(crate) struct ProxyContext {
     pub(crate) pulls: Arc<Pulls>,
     /// Permits for client connections and tunnels.
     permits: Arc<Semaphore>,
-    leaves: Mutex<Certificates>,
+    leaves: Mutex<LazyCa>,
     pub(crate) drain: Arc<Drain>,
     pub(crate) succession: watch::Sender<CurrentContext>,
 }
@@ -113,7 +113,7 @@ impl std::fmt::Debug for ProxyContext {
 }
 
 /// The certificate authority, loaded as soon as it exists.
-struct Certificates {
+struct LazyCa {
     data: PathBuf,
     provider: Arc<CryptoProvider>,
     leaves: Option<Arc<LeafCache>>,
@@ -149,7 +149,7 @@ impl ProxyContext {
         let client = Arc::new(client);
         Ok(Self {
             listen: config.listen,
-            registries: Registries::new(Arc::clone(&client)),
+            registries: RegistryState::new(Arc::clone(&client)),
             notes: Notes::new(node.clone(), client.tasks.clone(), client.stop.clone()),
             client,
             given_to_pods: ExpiringMap::new(Duration::MAX),
@@ -162,8 +162,8 @@ impl ProxyContext {
             probing: KeyedLocks::default(),
             corrupt_blobs: CorruptBlobs::default(),
             rules: watch::Sender::new(config.rules),
-            servers: watch::Sender::new(Arc::new(Servers::of(&Tools::default(), false))),
-            hubs: Hubs::default(),
+            servers: watch::Sender::new(Arc::new(ServerIndex::of(&Tools::default(), false))),
+            hubs: HubState::default(),
             s3_grants: Grants::default(),
             s3_readers: Readers::default(),
             spoilt: ExpiringMap::new(SPOILT_TTL),
@@ -175,7 +175,7 @@ impl ProxyContext {
             bypasses: counts.1,
             pulls: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_connections)),
-            leaves: Mutex::new(Certificates {
+            leaves: Mutex::new(LazyCa {
                 leaves: ca.map(|ca| Arc::new(LeafCache::new(ca, Arc::clone(&provider)))),
                 data: config.data,
                 provider,
@@ -200,13 +200,13 @@ impl ProxyContext {
         }
     }
 
-    pub(crate) fn servers(&self) -> Arc<Servers> {
+    pub(crate) fn servers(&self) -> Arc<ServerIndex> {
         Arc::clone(&self.servers.borrow())
     }
 
     /// Applies `tools` to new connections and requests.
     pub(crate) fn set_tools(&self, tools: &Tools) {
-        let servers = Servers::of(tools, self.client.allowlist.is_some());
+        let servers = ServerIndex::of(tools, self.client.allowlist.is_some());
         self.client.hosts.list_for_tools(servers.hosts.clone());
         self.node.hooks().policy().set_servers(servers.named());
         self.servers.send_replace(Arc::new(servers));

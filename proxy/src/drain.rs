@@ -18,9 +18,9 @@ const RECONNECTION_PAUSE: Duration = Duration::from_millis(100);
 /// What the clients of all listeners are doing.
 pub(crate) struct Drain {
     /// All requests.
-    pub(crate) requests: Activity,
+    pub(crate) requests: InFlightCounter,
     /// The requests of engines that depend on the proxy. Some keep no connection open between two of them.
-    pub(crate) pulls: Activity,
+    pub(crate) pulls: InFlightCounter,
     connections: Mutex<Vec<Weak<Mutex<InFlight>>>>,
     /// Cancelled when the proxy closes.
     pub(crate) closing: CancellationToken,
@@ -29,8 +29,8 @@ pub(crate) struct Drain {
 impl Default for Drain {
     fn default() -> Self {
         Self {
-            requests: Activity::new(RECONNECTION_PAUSE),
-            pulls: Activity::new(DOWNLOAD_PAUSE),
+            requests: InFlightCounter::new(RECONNECTION_PAUSE),
+            pulls: InFlightCounter::new(DOWNLOAD_PAUSE),
             connections: Mutex::default(),
             closing: CancellationToken::new(),
         }
@@ -39,8 +39,8 @@ impl Default for Drain {
 
 impl Drain {
     /// Returns the activity of a new connection, which is busy until it is dropped or has had no work for `pause`.
-    pub(crate) fn connection(&self, pause: Duration) -> Activity {
-        let activity = Activity::new(pause);
+    pub(crate) fn connection(&self, pause: Duration) -> InFlightCounter {
+        let activity = InFlightCounter::new(pause);
         activity.touch();
         let mut all = self.connections.lock();
         if all.len() == all.capacity() {
@@ -61,7 +61,7 @@ impl Drain {
 
 /// Counts unfinished units of work, such as requests or bytes.
 #[derive(Clone)]
-pub(crate) struct Activity(Arc<Mutex<InFlight>>);
+pub(crate) struct InFlightCounter(Arc<Mutex<InFlight>>);
 
 struct InFlight {
     unfinished: usize,
@@ -76,7 +76,7 @@ impl InFlight {
     }
 }
 
-impl Activity {
+impl InFlightCounter {
     fn new(pause: Duration) -> Self {
         Self(Arc::new(Mutex::new(InFlight {
             unfinished: 0,
@@ -107,8 +107,8 @@ impl Activity {
     }
 }
 
-/// One unfinished unit of an [`Activity`].
-pub(crate) struct ActivityGuard(Activity);
+/// One unfinished unit of an [`InFlightCounter`].
+pub(crate) struct ActivityGuard(InFlightCounter);
 
 impl Drop for ActivityGuard {
     fn drop(&mut self) {

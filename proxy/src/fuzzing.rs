@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_content::registry::ContentPath;
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
-use dfnode_content::upstream::hosts::{Hosts, Verdict};
+use dfnode_content::upstream::hosts::{Hosts, IsRegistry};
 use dfnode_content::upstream::tokens::{Tokens, is_same_domain, realm_of};
 use dfnode_content::upstream::{body, strip, url_of};
 use dfnode_http::Body;
@@ -185,7 +185,7 @@ pub fn challenge(bytes: &[u8]) {
     let host = place.authority.host();
     let is_in_domain = host == "stranger.example" || host.ends_with(".stranger.example");
     assert!(!learnt || is_in_domain, "{host} was learnt from a stranger");
-    let opened = hosts.verdict(&place.authority) == Some(Verdict::Registry);
+    let opened = hosts.verdict(&place.authority) == Some(IsRegistry::Registry);
     assert!(!opened || is_in_domain || hosts.is_listed(&place.authority));
 }
 

@@ -1,7 +1,7 @@
 //! Tells the node when pulls fail and when they work again, for the list of problems.
 
 use dfnode_content::registry::ContentPath;
-use dfnode_content::upstream::hosts::Verdict;
+use dfnode_content::upstream::hosts::IsRegistry;
 use dfnode_content::upstream::{Client, UpstreamError, is_unavailable};
 use dfnode_http::Body;
 use dfnode_node::hooks::Incident;
@@ -31,7 +31,7 @@ pub(crate) fn record_tunnel(client: &Client, host: &Authority, error: Option<&Up
     client.observe(host, false, error.map_or(Ok(StatusCode::OK), Err));
     if error.is_none() {
         succeeded(client, host);
-    } else if client.hosts.verdict(host) == Some(Verdict::Registry)
+    } else if client.hosts.verdict(host) == Some(IsRegistry::Registry)
         && !client.hosts.is_for_tools(host)
     {
         failed(client, host, StatusCode::BAD_GATEWAY);

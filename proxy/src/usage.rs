@@ -100,7 +100,7 @@ impl Usage {
 
 /// Where the bytes of one download come from. A response that the node serves has this among its extensions.
 #[derive(Debug, Default)]
-pub(crate) struct Origins {
+pub(crate) struct ByteOrigins {
     from_peers: AtomicU64,
     from_source: AtomicU64,
     from_parent: AtomicU64,
@@ -112,7 +112,7 @@ pub(crate) struct Origins {
     lacks_space: AtomicBool,
 }
 
-impl Origins {
+impl ByteOrigins {
     pub(crate) fn note(&self, progress: &GetProgress, from_parent: u64) {
         self.from_parent
             .fetch_max(from_parent.min(progress.from_source), Relaxed);
@@ -199,7 +199,7 @@ impl Accounts {
 impl Account {
     /// Counts the body of a response from `host` while it is sent.
     pub(crate) fn count(&self, host: &Authority, mut answer: Response<Body>) -> Response<Body> {
-        if let Some(origins) = answer.extensions_mut().remove::<Arc<Origins>>() {
+        if let Some(origins) = answer.extensions_mut().remove::<Arc<ByteOrigins>>() {
             let (account, mut tally) = (self.clone(), self.tally(Arc::clone(&origins)));
             let (host, mut passed) = (host.clone(), None);
             return answer.map(|content| {
@@ -225,7 +225,7 @@ impl Account {
     }
 
     /// Returns a function that adds what is new in `origins`.
-    pub(crate) fn tally(&self, origins: Arc<Origins>) -> impl FnMut() + Send + use<> {
+    pub(crate) fn tally(&self, origins: Arc<ByteOrigins>) -> impl FnMut() + Send + use<> {
         let (totals, mut peers, mut source, mut parent) = (Arc::clone(&self.0), 0, 0, 0);
         move || {
             let now = origins.from_peers.load(Relaxed);

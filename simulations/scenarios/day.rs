@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use cap::Cap;
-use dfnode_simulations::{Day, DayReport, run_day};
+use dfnode_simulations::{DayParams, DayReport, run_day};
 use mimalloc::MiMalloc;
 
 #[global_allocator]
 static HEAP: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
 
-fn simulate(day: &Day) -> DayReport {
+fn simulate(day: &DayParams) -> DayReport {
     run_day(day, || HEAP.allocated(), &mut |_| {})
 }
 
@@ -21,7 +21,7 @@ fn an_hour_of_churn_leaks_nothing() {
         .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(1);
-    let day = Day {
+    let day = DayParams {
         nodes: 24,
         length: Duration::from_hours(1),
         tasks: 60,
@@ -29,7 +29,7 @@ fn an_hour_of_churn_leaks_nothing() {
         stay: Duration::from_hours(1),
         cache_ttl: Duration::from_mins(10),
         remember: Duration::from_mins(20),
-        ..Day::default()
+        ..DayParams::default()
     };
     let report = simulate(&day);
     assert!(
@@ -38,7 +38,7 @@ fn an_hour_of_churn_leaks_nothing() {
     );
     let enough = report.got > 200 && report.crashes > 5 && report.evictions > 100;
     assert!(enough, "too little happened: {report:#?}");
-    let small = Day {
+    let small = DayParams {
         nodes: 6,
         length: Duration::from_mins(10),
         tasks: 5,

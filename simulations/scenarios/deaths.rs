@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Fault, Scenario, When, crowd};
+use dfnode_simulations::{Fault, FaultTrigger, Scenario, crowd};
 use dfnode_testkit::sizes::skips_long_form;
 
 use crate::trial::{Trial, cases, holds, seed};
@@ -48,7 +48,7 @@ fn half_of_a_thousand_die_at_half_time() {
 
 #[test]
 fn the_source_vanishes_too_early() {
-    let when = When::At(Duration::from_millis(600));
+    let when = FaultTrigger::At(Duration::from_millis(600));
     let trial = Trial::of(
         "the_source_vanishes_too_early",
         &seeded(crowd(10, FILE, vec![Fault::SourceGone { when }])),

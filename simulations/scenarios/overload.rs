@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Overload, Rollout, Slowdown, Work, run_rollout};
+use dfnode_simulations::{Overload, RolloutParams, Slowdown, Workload, run_rollout};
 use dfnode_testkit::sizes::{rounds, skips_long_form};
 
 fn check(seeds: &[u64]) {
@@ -49,7 +49,7 @@ fn files_that_share_a_link_gather_their_blocks() {
 
 #[test]
 fn a_starved_crowd_costs_one_copy() {
-    let mut plan = Rollout::new(12, vec![Work::files(1, 8_000_000, 1)], 1);
+    let mut plan = RolloutParams::new(12, vec![Workload::files(1, 8_000_000, 1)], 1);
     plan.slowdown = Some(Slowdown {
         hosts: plan.hosts,
         processors: 200,
@@ -68,11 +68,11 @@ fn a_starved_crowd_costs_one_copy() {
 /// The model's links have no bursts, with which such a race would win.
 #[test]
 fn short_layers_on_thin_links_are_not_raced() {
-    let report = run_rollout(&Rollout {
+    let report = run_rollout(&RolloutParams {
         host_mbit: 2,
         source_mbit: 20,
         first_byte: Duration::from_millis(2),
-        ..Rollout::new(8, vec![Work::layers(30, 5_000_000, 3)], 1)
+        ..RolloutParams::new(8, vec![Workload::layers(30, 5_000_000, 3)], 1)
     });
     assert!(
         report.abort.is_none() && !report.reads.contains_key("race"),

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Fault, Preheat, Scenario, SourceKind, When, Zones, crowd, run_preheat};
+use dfnode_simulations::{
+    Fault, FaultTrigger, PullDuringPreheat, Scenario, SourceKind, Zones, crowd, run_preheat,
+};
 
 use crate::trial::{Trial, seed};
 
@@ -88,7 +90,9 @@ fn a_slow_reader_is_overtaken_at_any_source() {
 #[test]
 fn a_failed_race_leaves_the_download_to_peers() {
     let at = Duration::from_secs(25);
-    let gone = Fault::SourceGone { when: When::At(at) };
+    let gone = Fault::SourceGone {
+        when: FaultTrigger::At(at),
+    };
     for fault in [gone, Fault::SourceChanges { at }] {
         for validator in [true, false] {
             let mut scenario = behind(0.1, 30, equals(3, 25 * MB));
@@ -161,7 +165,7 @@ fn hosts_on_shared_processors_cost_one_copy() {
 #[test]
 fn many_files_at_once_cost_one_copy() {
     for (nodes, files, megabytes) in [(2, 8, 100), (3, 16, 25)] {
-        let report = run_preheat(&Preheat {
+        let report = run_preheat(&PullDuringPreheat {
             nodes,
             files,
             file_bytes: megabytes * MB,

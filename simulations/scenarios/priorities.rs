@@ -1,11 +1,11 @@
 //! A preheat yields to a pull, and is neither starved nor slowed otherwise.
 
-use dfnode_simulations::{Preheat, PreheatReport, run_preheat};
+use dfnode_simulations::{PreheatReport, PullDuringPreheat, run_preheat};
 
 use crate::trial::seed;
 
-fn run(change: impl FnOnce(&mut Preheat)) -> PreheatReport {
-    let mut plan = Preheat {
+fn run(change: impl FnOnce(&mut PullDuringPreheat)) -> PreheatReport {
+    let mut plan = PullDuringPreheat {
         nodes: 16,
         files: 20,
         file_bytes: 2_000_000,

@@ -1,11 +1,11 @@
 //! Rollouts of many files, with processors and queues.
 
-use dfnode_simulations::{Rollout, Stop, Work, run_rollout};
+use dfnode_simulations::{RolloutParams, StopKind, Workload, run_rollout};
 
 use crate::trial::seed;
 
-fn folder() -> Rollout {
-    Rollout::new(8, vec![Work::files(40, 10_000, 8)], seed(1))
+fn folder() -> RolloutParams {
+    RolloutParams::new(8, vec![Workload::files(40, 10_000, 8)], seed(1))
 }
 
 #[test]
@@ -20,7 +20,7 @@ fn a_rollout_can_be_replayed() {
 fn a_stopped_coordinator_stops_no_download() {
     let mut plan = folder();
     let usual = run_rollout(&plan).time;
-    for stop in [Stop::Killed, Stop::Frozen] {
+    for stop in [StopKind::Killed, StopKind::Frozen] {
         plan.stop = Some((stop, usual / 10));
         assert_eq!(run_rollout(&plan).abort, None, "{plan:?}");
     }
@@ -28,9 +28,9 @@ fn a_stopped_coordinator_stops_no_download() {
 
 #[test]
 fn the_layers_of_an_image_share_few_links() {
-    let plan = Rollout {
+    let plan = RolloutParams {
         source_mbit: 1000,
-        ..Rollout::new(100, vec![Work::layers(30, 3_000_000, 3)], seed(1))
+        ..RolloutParams::new(100, vec![Workload::layers(30, 3_000_000, 3)], seed(1))
     };
     let report = run_rollout(&plan);
     assert!(

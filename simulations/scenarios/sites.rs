@@ -2,34 +2,34 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Rollout, RolloutReport, Sites, Work, run_rollout};
+use dfnode_simulations::{RolloutParams, RolloutReport, Workload, ZoneLayout, run_rollout};
 
 use crate::trial::seed;
 
 const SIZE: u64 = 10_000_000;
-const SITES: Sites = Sites::new(3, 20, Duration::from_millis(40));
+const SITES: ZoneLayout = ZoneLayout::new(3, 20, Duration::from_millis(40));
 
-fn file() -> Work {
-    Work::files(1, SIZE, 1)
+fn file() -> Workload {
+    Workload::files(1, SIZE, 1)
 }
 
-fn image() -> Work {
-    Work::layers(30, SIZE, 3)
+fn image() -> Workload {
+    Workload::layers(30, SIZE, 3)
 }
 
 /// Four hosts at each site, with a fast source.
-fn rollout(sites: Sites, works: Vec<Work>) -> Rollout {
-    Rollout {
+fn rollout(sites: ZoneLayout, works: Vec<Workload>) -> RolloutParams {
+    RolloutParams {
         host_mbit: 1000,
         source_mbit: 1000,
         sites: Some(sites),
         processors: 2,
         is_linked: true,
-        ..Rollout::new(4 * sites.count, works, seed(1))
+        ..RolloutParams::new(4 * sites.count, works, seed(1))
     }
 }
 
-fn run(plan: &Rollout) -> RolloutReport {
+fn run(plan: &RolloutParams) -> RolloutReport {
     let report = run_rollout(plan);
     assert_eq!(report.abort, None, "{plan}, seed {}", plan.seed);
     report
@@ -38,7 +38,7 @@ fn run(plan: &Rollout) -> RolloutReport {
 #[test]
 fn one_copy_enters_each_zone() {
     // The messages for a file of 10 kB weigh more than half as much as the file.
-    let small_files = Work::files(200, 10_000, 16);
+    let small_files = Workload::files(200, 10_000, 16);
     for (work, most) in [(file(), 1.2), (image(), 1.2), (small_files, 2.0)] {
         let plan = rollout(SITES, vec![work]);
         let copies = plan.copies_into_zone(&run(&plan));
@@ -49,7 +49,7 @@ fn one_copy_enters_each_zone() {
 #[test]
 fn a_source_that_is_the_bottleneck_sends_one_copy() {
     for work in [file(), image()] {
-        let plan = Rollout {
+        let plan = RolloutParams {
             source_mbit: 10,
             ..rollout(SITES, vec![work])
         };
@@ -62,7 +62,7 @@ fn a_source_that_is_the_bottleneck_sends_one_copy() {
 fn zones_with_thin_uplinks_read_the_source_once_each() {
     for work in [file(), image()] {
         let plan = rollout(
-            Sites {
+            ZoneLayout {
                 up_mbit: 4,
                 ..SITES
             },
@@ -81,9 +81,9 @@ fn zones_with_thin_uplinks_read_the_source_once_each() {
 
 #[test]
 fn a_host_beside_the_source_learns_once_that_a_distant_holder_is_slower() {
-    let sites = Sites {
+    let sites = ZoneLayout {
         source_round_trip: None,
-        ..Sites::new(2, 20, Duration::from_millis(100))
+        ..ZoneLayout::new(2, 20, Duration::from_millis(100))
     };
     let (near, far, seconds) = (0, 1, Duration::from_secs);
     let works = vec![
@@ -103,11 +103,11 @@ fn a_host_beside_the_source_learns_once_that_a_distant_holder_is_slower() {
 
 #[test]
 fn a_crowd_in_the_zones_of_a_cloud_costs_one_copy() {
-    let cloud = Sites::new(3, 10_000, Duration::from_millis(1));
-    let plan = Rollout {
+    let cloud = ZoneLayout::new(3, 10_000, Duration::from_millis(1));
+    let plan = RolloutParams {
         hosts: 45,
         is_linked: false,
-        ..rollout(cloud, vec![Work::layers(10, 40_000_000, 3)])
+        ..rollout(cloud, vec![Workload::layers(10, 40_000_000, 3)])
     };
     let report = run(&plan);
     let (read, entered) = (report.copies, plan.copies_into_zone(&report));

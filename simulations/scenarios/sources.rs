@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Fault, Scenario, SourceKind, When, crowd};
+use dfnode_simulations::{Fault, FaultTrigger, Scenario, SourceKind, crowd};
 
 use crate::trial::{Trial, cases, seed};
 
@@ -95,7 +95,7 @@ fn nobody_mixes_old_and_new_content() {
 #[test]
 fn a_lost_source_fails_all_hosts_in_one_round() {
     for usual in 1..=10 {
-        let when = When::At(Duration::from_millis(700));
+        let when = FaultTrigger::At(Duration::from_millis(700));
         let scenario = Scenario {
             seed: seed(usual),
             latency: Duration::from_millis(40),

@@ -7,7 +7,7 @@ mod limits;
 use std::time::Duration;
 
 use crate::case::Case;
-use crate::scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
+use crate::scenario::{Fault, FaultTrigger, Membership, Scenario, SourceKind, Zones};
 
 /// Copies that a fault-free run may read from the source.
 const ONE_COPY: f64 = 1.0;
@@ -213,8 +213,8 @@ fn deaths() -> Vec<Case> {
         cases.push(Case::new(name, 1.02, scenario));
     }
     for (name, when) in [
-        ("source-gone-read", When::Read),
-        ("source-gone-on-two", When::OnTwo),
+        ("source-gone-read", FaultTrigger::Read),
+        ("source-gone-on-two", FaultTrigger::OnTwo),
     ] {
         let scenario = crowd(10, SMALL, vec![Fault::SourceGone { when }]);
         cases.push(Case::new(name, ONE_COPY, scenario));
@@ -380,7 +380,7 @@ fn large() -> Vec<Case> {
         ..usual(nodes, Vec::new())
     };
     let gone = |nodes| {
-        let when = When::OnTwo;
+        let when = FaultTrigger::OnTwo;
         usual(nodes, vec![Fault::SourceGone { when }])
     };
     // Gossip spreads the accusations. Without it, each node must detect the liar itself.

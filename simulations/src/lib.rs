@@ -9,7 +9,7 @@
 //! - **Messages** cost their size plus 40 bytes, and take 0.25 ms, or `--latency`. The source responds after 20 ms.
 //! - **Blocks** take only the time of their bytes. With `--tcp` they travel one by one on each lane, and also pay for
 //!   the latency, the lane's answer, its handshakes, and slow start after an idle time. Use it for distant hosts.
-//! - **Queues** on links and the short way of small files are modelled only in a [`Rollout`].
+//! - **Queues** on links and the short way of small files are modelled only in a [`RolloutParams`].
 //! - **Zones**: see `--zones`, `--zone-blind`, `--zone-latency` and `--trunk-mbit`. A transfer between zones uses both
 //!   trunks. The source is outside, and every byte that enters a zone counts as its copy.
 //! - **Rate limits** apply to every host in the scenarios `limit-*`, with files of up to 100 GB. An upload limit is a
@@ -45,14 +45,17 @@ mod world;
 
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
-pub use day::{BusyReport, Day, DayProgress, DayReport, Snapshot, run_busy, run_day};
-pub use overload::{Measure, Overload};
+pub use day::{BusyReport, DayParams, DayProgress, DayReport, Snapshot, run_busy, run_day};
+pub use overload::{CheckedFigure, Overload};
 #[cfg(feature = "plots")]
 pub use plot::{PlotError, plot_crowd, plot_growth};
-pub use preheat::{Preheat, PreheatReport, run_preheat};
+pub use preheat::{PreheatReport, PullDuringPreheat, run_preheat};
 pub use record::{RecordReport, run_record};
-pub use report::{Crowd, Outcome, Report, Sample, Traffic};
-pub use rollout::{Abort, Rollout, RolloutReport, Sites, Slowdown, Stop, Tally, Work, run_rollout};
-pub use scenario::{Fault, Membership, Scenario, SourceKind, When, Zones};
+pub use report::{CrowdRun, Outcome, Report, Sample, Traffic};
+pub use rollout::{
+    AbortReason, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload, ZoneLayout,
+    run_rollout,
+};
+pub use scenario::{Fault, FaultTrigger, Membership, Scenario, SourceKind, Zones};
 pub use view::{ViewReport, run_view};
 pub use world::{Progress, run, run_with_progress};

@@ -70,7 +70,7 @@ impl Flow {
 
 /// The result of a completion check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum CompletionCheck {
     /// The transfer is done.
     Done,
     /// The transfer slowed down. Check again at this time.
@@ -258,22 +258,22 @@ impl Links {
     }
 
     /// Runs a scheduled completion check.
-    pub(crate) fn look(&mut self, now: u64, id: FlowId) -> Due {
+    pub(crate) fn look(&mut self, now: u64, id: FlowId) -> CompletionCheck {
         let Some(slot) = self.slot(id) else {
-            return Due::Stale;
+            return CompletionCheck::Stale;
         };
         let Some(flow) = &mut self.flows[slot as usize] else {
-            return Due::Stale;
+            return CompletionCheck::Stale;
         };
         if flow.check_at != now {
-            return Due::Stale;
+            return CompletionCheck::Stale;
         }
         let end = flow.end();
         if end <= now {
-            return Due::Done;
+            return CompletionCheck::Done;
         }
         flow.check_at = end;
-        Due::Later(end)
+        CompletionCheck::Later(end)
     }
 
     #[expect(

@@ -10,7 +10,7 @@ use crate::links::FlowId;
 
 /// Models a block's bytes by their source revision and whether a liar corrupted them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Bytes {
+pub(crate) struct ModelBytes {
     pub(crate) revision: u64,
     pub(crate) genuine: bool,
 }
@@ -30,7 +30,7 @@ pub(crate) struct SourceRead {
 
 /// The result of a node's download.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum DownloadEnd {
     Complete { at: u64 },
     Failed { at: u64, why: String },
 }
@@ -49,13 +49,13 @@ pub(crate) struct SimNode {
     /// Whether the source has stalled for this node.
     pub(crate) is_cut_off: bool,
     pub(crate) started: Option<u64>,
-    pub(crate) end: Option<End>,
+    pub(crate) end: Option<DownloadEnd>,
     pub(crate) reads: BTreeMap<u64, SourceRead>,
     pub(crate) sending: BTreeMap<(PeerId, BlockIndex), FlowId>,
     /// Blocks that are arriving: their senders, by flow.
     pub(crate) receiving: BTreeMap<FlowId, (PeerId, BlockIndex)>,
     /// Blocks that the tracker accepted.
-    pub(crate) kept: BTreeMap<BlockIndex, Bytes>,
+    pub(crate) kept: BTreeMap<BlockIndex, ModelBytes>,
     pub(crate) links: BTreeSet<PeerId>,
     pub(crate) dialling: BTreeSet<PeerId>,
     pub(crate) timer: Option<u64>,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_tracker::Rng;
 
-use crate::rollout::{Rollout, RolloutReport, Slowdown, Work, ratio, run_rollout};
+use crate::rollout::{RolloutParams, RolloutReport, Slowdown, Workload, ratio, run_rollout};
 
 const MAX_FACTOR: u32 = 30;
 /// A slow run ends as a storm at this many times the usual messages, plus the spare ones.
@@ -19,7 +19,7 @@ const SPARE_TIME: Duration = Duration::from_mins(2);
 
 /// A figure that the checker limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Measure {
+pub enum CheckedFigure {
     /// With all hosts K times slower: the time, divided by K times the usual one.
     Time,
     /// With all hosts slower: the messages, divided by the usual ones.
@@ -32,7 +32,7 @@ pub enum Measure {
     UsualCopies,
 }
 
-impl Measure {
+impl CheckedFigure {
     /// The highest value that passes.
     pub const fn limit(self) -> f64 {
         match self {
@@ -43,7 +43,7 @@ impl Measure {
     }
 }
 
-impl fmt::Display for Measure {
+impl fmt::Display for CheckedFigure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Time => "time/K",
@@ -59,7 +59,7 @@ impl fmt::Display for Measure {
 #[derive(Debug, Clone)]
 pub struct Overload {
     /// The rollout, with its slowdown.
-    pub plan: Rollout,
+    pub plan: RolloutParams,
     /// The run without the slowdown.
     pub usual: RolloutReport,
     /// The run with it.
@@ -81,20 +81,23 @@ impl Overload {
     }
 
     /// The figures that are limited for this kind of slowdown. Those of a run that ended early are too low.
-    pub fn measures(&self) -> Vec<(Measure, f64)> {
+    pub fn measures(&self) -> Vec<(CheckedFigure, f64)> {
         let Self { plan, usual, slow } = self;
-        let mut measures = vec![(Measure::UsualCopies, usual.copies)];
+        let mut measures = vec![(CheckedFigure::UsualCopies, usual.copies)];
         let Some(slowdown) = &plan.slowdown else {
             return measures;
         };
         if slowdown.hosts >= plan.hosts {
             measures.extend([
                 (
-                    Measure::Time,
+                    CheckedFigure::Time,
                     slow.time.div_duration_f64(usual.time * factor(slowdown)),
                 ),
-                (Measure::Messages, ratio(slow.messages, usual.messages)),
-                (Measure::Copies, slow.copies),
+                (
+                    CheckedFigure::Messages,
+                    ratio(slow.messages, usual.messages),
+                ),
+                (CheckedFigure::Copies, slow.copies),
             ]);
         }
         if let Some(until) = slowdown.until.filter(|until| *until < slow.time) {
@@ -102,7 +105,7 @@ impl Overload {
             let all = plan.works[0].bytes();
             let rest = ratio(all.saturating_sub(least.unwrap_or(0)), all);
             let lag = slow.time.saturating_sub(until + usual.time.mul_f64(rest));
-            measures.push((Measure::Recovery, lag.as_secs_f64()));
+            measures.push((CheckedFigure::Recovery, lag.as_secs_f64()));
         }
         measures
     }
@@ -128,7 +131,7 @@ fn factor(slowdown: &Slowdown) -> u32 {
 }
 
 /// Most rollouts are small, and the more hosts one has, the less each downloads. That keeps the checker cheap.
-fn random_rollout(rng: &mut Rng) -> Rollout {
+fn random_rollout(rng: &mut Rng) -> RolloutParams {
     // The size is about the number of blocks that all hosts receive together.
     let (hosts, size) = match rng.below(100) {
         0 => (200, 8000),
@@ -142,21 +145,21 @@ fn random_rollout(rng: &mut Rng) -> Rollout {
     let bytes = blocks * 32_000;
     let layers = count(rng.between(5, 110).min(blocks / 8));
     let work = match rng.below(5) {
-        0 => Work::files(1, bytes, 1),
-        1 => Work::layers(layers, bytes / 2, 3),
-        2 => Work::layers(layers, bytes / 2, layers),
-        _ => Work::files(
+        0 => Workload::files(1, bytes, 1),
+        1 => Workload::layers(layers, bytes / 2, 3),
+        2 => Workload::layers(layers, bytes / 2, layers),
+        _ => Workload::files(
             count((blocks / 4).min(500)),
             rng.between(2000, 50_000),
             *rng.pick(&[16, 64]),
         ),
     };
     let host_mbit = *rng.pick(&[50, 100, 100, 1000]);
-    Rollout {
+    RolloutParams {
         host_mbit,
         source_mbit: host_mbit * rng.pick(&[1, 10]),
         is_linked: hosts <= 32 && rng.below(2) == 0,
-        ..Rollout::new(count(hosts), vec![work], rng.draw())
+        ..RolloutParams::new(count(hosts), vec![work], rng.draw())
     }
 }
 

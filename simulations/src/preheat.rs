@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::rollout::{Rollout, Work, ratio, run_rollout};
+use crate::rollout::{RolloutParams, Workload, ratio, run_rollout};
 
 /// The number of files that a host preheats at once.
 const FILES_AT_ONCE: usize = 8;
@@ -13,7 +13,7 @@ const PULL_AT: Duration = Duration::from_millis(400);
 
 /// All hosts preheat some files, which only the first host reads. Meanwhile all of them pull another file.
 #[derive(Debug, Clone, Copy)]
-pub struct Preheat {
+pub struct PullDuringPreheat {
     /// Number of hosts.
     pub nodes: usize,
     /// Number of preheated files, which may be 0.
@@ -32,7 +32,7 @@ pub struct Preheat {
     pub seed: u64,
 }
 
-/// The results of a [`Preheat`].
+/// The results of a [`PullDuringPreheat`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PreheatReport {
     /// The seconds within which 99 % of the hosts had pulled.
@@ -49,25 +49,25 @@ pub struct PreheatReport {
     pub violations: Vec<String>,
 }
 
-impl Preheat {
-    fn rollout(&self) -> Rollout {
-        let mut works = vec![Work {
+impl PullDuringPreheat {
+    fn rollout(&self) -> RolloutParams {
+        let mut works = vec![Workload {
             is_background: self.has_priorities,
             all_read: self.all_read,
             is_awaited: self.awaits_preheat,
-            ..Work::files(self.files, self.file_bytes, FILES_AT_ONCE)
+            ..Workload::files(self.files, self.file_bytes, FILES_AT_ONCE)
         }];
-        works.extend(self.pull_bytes.map(|bytes| Work {
+        works.extend(self.pull_bytes.map(|bytes| Workload {
             begins: PULL_AT..PULL_AT,
-            ..Work::files(1, bytes, 1)
+            ..Workload::files(1, bytes, 1)
         }));
-        Rollout {
+        RolloutParams {
             host_mbit: 200,
             source_mbit: 4000,
             processors: PROCESSORS,
             has_queues: false,
             message_limit: u64::MAX,
-            ..Rollout::new(self.nodes, works, self.seed)
+            ..RolloutParams::new(self.nodes, works, self.seed)
         }
     }
 }
@@ -77,7 +77,7 @@ impl Preheat {
 /// # Panics
 ///
 /// If a file cannot be split into blocks.
-pub fn run_preheat(plan: &Preheat) -> PreheatReport {
+pub fn run_preheat(plan: &PullDuringPreheat) -> PreheatReport {
     let (rollout, hosts) = (plan.rollout(), plan.nodes);
     let run = run_rollout(&rollout);
     let preheat = &run.works[0];

@@ -8,7 +8,7 @@ use crate::scenario::Scenario;
 
 /// A scenario and its report.
 #[derive(Debug, Clone)]
-pub struct Crowd {
+pub struct CrowdRun {
     /// The scenario that ran.
     pub scenario: Scenario,
     /// Its results.

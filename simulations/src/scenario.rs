@@ -35,7 +35,7 @@ impl Membership {
 
 /// When a fault strikes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum When {
+pub enum FaultTrigger {
     /// This long after the first start.
     At(Duration),
     /// As soon as every block has left the source.
@@ -72,7 +72,7 @@ pub enum Fault {
     /// The source becomes unavailable.
     SourceGone {
         /// The trigger.
-        when: When,
+        when: FaultTrigger,
     },
     /// The source's content changes. Responses in progress still serve the old content.
     SourceChanges {

@@ -12,7 +12,7 @@ use dfnode_view::content::Kind;
 use dfnode_view::downloads::{Download, Progress, Run, State, Subject};
 use dfnode_view::problems::{Finding, ProblemKind};
 use dfnode_view::traffic::{Span, Traffic};
-use dfnode_view::tree::{Gather, Scope, TIME_LIMIT};
+use dfnode_view::tree::{ScatterGather, Scope, TIME_LIMIT};
 use dfnode_view::{Names, OVERVIEW_DOWNLOADS, Question, Summary, Text};
 
 use crate::event_queue::EventQueue;
@@ -63,9 +63,9 @@ enum Event {
 }
 
 /// A node's part in the question.
-struct Part {
+struct QueryState {
     parent: Option<usize>,
-    tree: Gather,
+    tree: ScatterGather,
     summary: Summary,
     received: usize,
     due: Option<Now>,
@@ -75,7 +75,7 @@ struct World {
     /// In order.
     peers: Vec<PeerId>,
     health: Vec<Health>,
-    parts: BTreeMap<usize, Part>,
+    parts: BTreeMap<usize, QueryState>,
     queue: EventQueue<Event>,
     rng: Rng,
     report: ViewReport,
@@ -119,9 +119,9 @@ impl World {
             .partition_point(|peer| peer < scope.range().start());
         let members = self.peers[first..].iter().copied();
         let members = members.take_while(|peer| scope.range().contains(peer));
-        let part = Part {
+        let part = QueryState {
             parent,
-            tree: Gather::new(now, self.peers[node], scope, members),
+            tree: ScatterGather::new(now, self.peers[node], scope, members),
             summary: own_summary(node),
             received: 0,
             due: None,
@@ -184,7 +184,7 @@ impl World {
         self.parts.insert(node, part);
     }
 
-    fn finish(&mut self, now: Now, node: usize, mut part: Part) {
+    fn finish(&mut self, now: Now, node: usize, mut part: QueryState) {
         let silent = part.tree.silent().map(|peer| peer.short().into()).collect();
         part.summary.merge(
             Summary {

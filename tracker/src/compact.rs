@@ -38,7 +38,7 @@ pub enum Form<'a, V: Compact> {
 
 /// A map whose owner compacts idle values with [`CompactMap::sweep`].
 pub struct CompactMap<V: Compact> {
-    slots: BTreeMap<TaskId, Slot<V>>,
+    slots: BTreeMap<TaskId, CompactSlot<V>>,
     /// The keys of the open values. The lock lets [`CompactMap::get`] open one through a shared reference.
     open: Mutex<BTreeSet<TaskId>>,
     /// The number of values that the last sweep left open.
@@ -46,19 +46,19 @@ pub struct CompactMap<V: Compact> {
     shared: V::Shared,
 }
 
-struct Slot<V> {
-    open: OnceLock<Box<Open<V>>>,
+struct CompactSlot<V> {
+    open: OnceLock<Box<ExpandedValue<V>>>,
     /// Valid only while `open` is empty.
     compacted: Box<[u8]>,
 }
 
-struct Open<V> {
+struct ExpandedValue<V> {
     value: V,
     /// Whether the value was changed since the last sweep.
     is_changed: bool,
 }
 
-impl<V> Open<V> {
+impl<V> ExpandedValue<V> {
     const fn new(value: V) -> Self {
         Self {
             value,
@@ -67,7 +67,7 @@ impl<V> Open<V> {
     }
 }
 
-impl<V: Compact> Slot<V> {
+impl<V: Compact> CompactSlot<V> {
     fn value(&self) -> Option<&V> {
         self.open.get().map(|open| &open.value)
     }
@@ -112,7 +112,11 @@ impl<V: Compact> CompactMap<V> {
         let slot = self.slots.get(task)?;
         let open = slot.open.get_or_init(|| {
             self.open_set().insert(*task);
-            Box::new(Open::new(V::expand(*task, slot.decode(), &self.shared)))
+            Box::new(ExpandedValue::new(V::expand(
+                *task,
+                slot.decode(),
+                &self.shared,
+            )))
         });
         Some(&open.value)
     }
@@ -122,7 +126,7 @@ impl<V: Compact> CompactMap<V> {
         let slot = self.slots.get_mut(task)?;
         if slot.open.get().is_none() {
             let value = V::expand(*task, slot.decode(), &self.shared);
-            slot.open = Box::new(Open::new(value)).into();
+            slot.open = Box::new(ExpandedValue::new(value)).into();
             slot.compacted = Box::default();
             let open = self.open.get_mut();
             open.unwrap_or_else(PoisonError::into_inner).insert(*task);
@@ -156,8 +160,8 @@ impl<V: Compact> CompactMap<V> {
 
     /// Inserts or replaces a value.
     pub fn insert(&mut self, task: TaskId, value: V) {
-        let slot = Slot {
-            open: Box::new(Open::new(value)).into(),
+        let slot = CompactSlot {
+            open: Box::new(ExpandedValue::new(value)).into(),
             compacted: Box::default(),
         };
         self.slots.insert(task, slot);

@@ -18,7 +18,7 @@ use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{BlameReason, Output};
 use crate::peers::failure_detector::{FailureDetector, PeerStatus};
 use crate::peers::holders::Holders;
-use crate::peers::membership::View;
+use crate::peers::membership::MemberView;
 use crate::peers::outliers::Outliers;
 use crate::protocol::message::Message;
 use crate::rng::Rng;
@@ -50,7 +50,7 @@ impl LinkActivity {
 /// The context of one input: the current time, the membership and the output queues.
 pub(crate) struct Context<'a> {
     pub(crate) now: Now,
-    pub(crate) view: &'a View,
+    pub(crate) view: &'a MemberView,
     pub(crate) churn: &'a Churn,
     pub(crate) holders: &'a Holders,
     pub(crate) links: &'a BTreeMap<PeerId, LinkActivity>,
@@ -126,7 +126,7 @@ impl Context<'_> {
             .allow(self.now, self.multiplier(), back_to_source)
     }
 
-    /// The coordinators of a task, best first, excluding isolated peers. See [`View::coordinators`].
+    /// The coordinators of a task, best first, excluding isolated peers. See [`MemberView::coordinators`].
     pub(crate) fn coordinators(&self, task: &TaskId) -> Vec<PeerId> {
         self.view.coordinators(task, |peer| self.is_isolated(peer))
     }

@@ -27,13 +27,13 @@ const STANDS_AFTER: Duration = Duration::from_secs(1);
 
 /// When a read signs its digests.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Signing {
+pub(crate) struct SigningPolicy {
     blocks: usize,
     /// Added to [`SIGN_DELAY`] and [`MIN_REPORT_PERIOD`].
     wait: Duration,
 }
 
-impl Signing {
+impl SigningPolicy {
     /// For a node that has `held` blocks, and may `wait` for a `run` of so many.
     pub(crate) fn new(held: u32, run: u32, wait: Duration) -> Self {
         let mut blocks = SIGN_BLOCKS.max(run as usize);
@@ -46,7 +46,7 @@ impl Signing {
 
 /// Why this node reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum ReadPurpose {
     /// The coordinator gave a lease.
     Leased,
     /// The source must authorize the caller for this version.
@@ -65,7 +65,7 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) struct Read {
     pub(crate) lease: Lease,
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: ReadPurpose,
     pub(crate) meta: Option<Meta>,
     pub(crate) run: Range<u32>,
     /// The last byte that a probe's caller needs, unless it needs all.
@@ -92,7 +92,7 @@ pub(crate) struct Read {
 
 /// Digests waiting for a signature.
 #[derive(Debug)]
-pub(crate) struct Unsigned {
+pub(crate) struct UnsignedDigests {
     pub(crate) version: VersionId,
     pub(crate) first: BlockIndex,
     pub(crate) digests: Vec<BlockDigest>,
@@ -101,7 +101,7 @@ pub(crate) struct Unsigned {
 impl Read {
     pub(crate) fn new(
         lease: Lease,
-        purpose: Purpose,
+        purpose: ReadPurpose,
         now: Now,
         multiplier: TimeoutMultiplier,
     ) -> Self {
@@ -188,8 +188,8 @@ impl Read {
         now: Now,
         block: BlockIndex,
         digest: BlockDigest,
-        signing: Signing,
-    ) -> Option<Unsigned> {
+        signing: SigningPolicy,
+    ) -> Option<UnsignedDigests> {
         let follows = u32::try_from(self.unsigned.len())
             .is_ok_and(|count| self.unsigned_first.0 + count == block.0);
         let cut = if self.unsigned.is_empty() || follows {
@@ -232,16 +232,16 @@ impl Read {
 
     /// Whether a progress report may be sent. Early reports matter because unreported blocks are leased again if this
     /// node dies.
-    pub(crate) fn may_report(&self, now: Now, signing: Signing) -> bool {
+    pub(crate) fn may_report(&self, now: Now, signing: SigningPolicy) -> bool {
         now + REPORT_PERIOD >= self.report_at + MIN_REPORT_PERIOD + signing.wait
     }
 
     /// Takes all unsigned digests.
-    pub(crate) fn take_unsigned(&mut self) -> Option<Unsigned> {
+    pub(crate) fn take_unsigned(&mut self) -> Option<UnsignedDigests> {
         self.sign_at = None;
         let version = self.meta.as_ref()?.version;
         let digests = std::mem::take(&mut self.unsigned);
-        (!digests.is_empty()).then_some(Unsigned {
+        (!digests.is_empty()).then_some(UnsignedDigests {
             version,
             first: self.unsigned_first,
             digests,
@@ -249,7 +249,7 @@ impl Read {
     }
 
     /// Takes the unsigned digests if [`SIGN_DELAY`] has passed, unless they `may_wait` for a full batch.
-    pub(crate) fn due_unsigned(&mut self, now: Now, may_wait: bool) -> Option<Unsigned> {
+    pub(crate) fn due_unsigned(&mut self, now: Now, may_wait: bool) -> Option<UnsignedDigests> {
         self.sign_at.filter(|at| now >= *at)?;
         if may_wait {
             self.sign_at = Some(self.report_at.max(now + SIGN_DELAY));

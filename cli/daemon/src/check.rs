@@ -12,14 +12,14 @@ use dfnode_node::trusted_path;
 use dfnode_proxy::Proxy;
 
 use crate::config::{Settings, certificates};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::key;
 use crate::log;
 use crate::services::ServicesConfig;
 use crate::start::{parent_config, proxy_config, status_tls};
 
 /// Returns all errors in the settings.
-pub fn faults(settings: &Settings) -> Vec<Failure> {
+pub fn faults(settings: &Settings) -> Vec<ExitError> {
     let mut faults = faults_without_key(settings);
     faults.extend(key::membership(settings).err());
     faults.extend(parent_config(settings).err());
@@ -35,7 +35,7 @@ pub fn cluster_setting(key: &str, value: &str) -> Result<Option<String>, String>
 }
 
 /// Like [`faults`], but does not read the cluster key, which may come from a pipe.
-pub(crate) fn faults_without_key(settings: &Settings) -> Vec<Failure> {
+pub(crate) fn faults_without_key(settings: &Settings) -> Vec<ExitError> {
     let values = &settings.values;
     let files = [
         values.cacert.as_deref().map(trusted),
@@ -68,8 +68,8 @@ pub(crate) fn faults_without_key(settings: &Settings) -> Vec<Failure> {
         .chain(keys)
         .chain(mounts)
         .filter_map(Result::err);
-    let mut faults: Vec<Failure> = faults
-        .map(|error| Failure::new(Exit::Usage, error))
+    let mut faults: Vec<ExitError> = faults
+        .map(|error| ExitError::new(Exit::Usage, error))
         .collect();
     faults.extend(
         values
@@ -83,14 +83,14 @@ pub(crate) fn faults_without_key(settings: &Settings) -> Vec<Failure> {
     faults
 }
 
-fn proxy(settings: &Settings) -> Result<(), Failure> {
+fn proxy(settings: &Settings) -> Result<(), ExitError> {
     let mut settings = settings.clone();
     // The certificate file is checked separately.
     settings.values.cacert = None;
     ServicesConfig::of(&settings, &[])?;
     let config = proxy_config(&settings)?;
     let checked = config.map_or(Ok(()), |config| Proxy::check(&config));
-    checked.map_err(|error| Failure::new(Exit::Usage, error))
+    checked.map_err(|error| ExitError::new(Exit::Usage, error))
 }
 
 fn trusted(path: &Path) -> anyhow::Result<()> {
@@ -99,15 +99,15 @@ fn trusted(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn members(path: &Path) -> Vec<Failure> {
+fn members(path: &Path) -> Vec<ExitError> {
     let name = path.display();
     match read_join_file(path) {
         Ok(lines) => lines
             .into_iter()
             .filter_map(|(line, target)| Some(format!("{name}, line {line}: {}", target.err()?)))
-            .map(Failure::usage)
+            .map(ExitError::usage)
             .collect(),
-        Err(error) => vec![Failure::usage(format!("cannot read {name}: {error}"))],
+        Err(error) => vec![ExitError::usage(format!("cannot read {name}: {error}"))],
     }
 }
 

@@ -19,12 +19,12 @@ use std::sync::Arc;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, Command, FromArgMatches as _};
-use dfnode_cluster::commands::settings::Followed;
+use dfnode_cluster::commands::settings::AppliedSetting;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use toml::Table;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::settings::{LogArgs, NodeArgs, ignore_empty_variables, variable_of};
 
 pub use certificates::certificates;
@@ -33,11 +33,11 @@ pub(crate) use folders::FOLDER_MODE;
 use folders::data_folder;
 pub use folders::{SYSTEM_DATA, absolute, fallback_folders, temporary_folders, user_folders};
 pub(crate) use upstream::DEFAULT_LISTEN;
-pub use upstream::{Choice, ProxyVariables, Upstream, routes, without_login};
+pub use upstream::{ProxyVariables, SchemeProxy, Upstream, routes, without_login};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub enum SettingOrigin {
     /// From this flag.
     Flag(String),
     /// From this variable.
@@ -50,7 +50,7 @@ pub enum Origin {
     Default,
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag(flag) => f.write_str(flag),
@@ -69,9 +69,9 @@ pub struct Settings {
     /// The merged values. Unset values are empty, not defaulted.
     pub values: NodeArgs,
     /// The origin of each value, by key.
-    pub(crate) origins: BTreeMap<String, Origin>,
+    pub(crate) origins: BTreeMap<String, SettingOrigin>,
     /// For each of the cluster's settings, the result of applying it in [`Settings::with_cluster`].
-    pub(crate) followed: Vec<Followed>,
+    pub(crate) followed: Vec<AppliedSetting>,
     /// The keys to which the file gives another value than a flag or variable does.
     pub(crate) overridden: Vec<String>,
     /// The usual proxy variables, which apply where `values` say nothing.
@@ -107,13 +107,13 @@ impl Flags {
     }
 
     /// Parses flags of `dfnode run` for a node that takes nothing else from its process or from `/etc/dfnode`.
-    pub fn isolated(words: Vec<OsString>) -> Result<Self, Failure> {
+    pub fn isolated(words: Vec<OsString>) -> Result<Self, ExitError> {
         let mut flags = Self::parse(words, |run| run.mut_args(|it| it.env(None::<&'static str>)))?;
         flags.is_isolated = true;
         Ok(flags)
     }
 
-    fn parse(words: Vec<OsString>, adjust: fn(Command) -> Command) -> Result<Self, Failure> {
+    fn parse(words: Vec<OsString>, adjust: fn(Command) -> Command) -> Result<Self, ExitError> {
         let run = Command::new("dfnode run").no_binary_name(true);
         let run = adjust(LogArgs::augment_args(NodeArgs::augment_args(run)));
         let matches = run.try_get_matches_from(words)?;
@@ -132,14 +132,14 @@ impl Settings {
     /// # Errors
     ///
     /// If an explicitly named file cannot be read, or the file is invalid.
-    pub fn load(flags: Flags) -> Result<Self, Failure> {
+    pub fn load(flags: Flags) -> Result<Self, ExitError> {
         let mut faults = Vec::new();
         let settings = Self::load_valid(flags, &mut faults);
-        Failure::if_any(faults).and(settings)
+        ExitError::if_any(faults).and(settings)
     }
 
     /// Like [`Settings::load`], but skips the mistakes in the file and adds them to `faults`.
-    pub fn load_valid(flags: Flags, faults: &mut Vec<Failure>) -> Result<Self, Failure> {
+    pub fn load_valid(flags: Flags, faults: &mut Vec<ExitError>) -> Result<Self, ExitError> {
         let (args, matches) = (&flags.args, &flags.matches);
         let typed = table_of(args)?;
         let read = match args.config.as_deref() {
@@ -153,7 +153,10 @@ impl Settings {
         };
         let mut origins = BTreeMap::new();
         for key in from_file.keys() {
-            origins.extend(file.clone().map(|file| (key.clone(), Origin::File(file))));
+            origins.extend(
+                file.clone()
+                    .map(|file| (key.clone(), SettingOrigin::File(file))),
+            );
         }
         for key in typed.keys() {
             origins.insert(key.clone(), origin_of(key, matches));
@@ -186,42 +189,42 @@ impl Settings {
     }
 
     /// Resolves the settings as `dfnode run` would with these flags.
-    pub fn of_run(flags: Vec<OsString>) -> Result<Self, Failure> {
+    pub fn of_run(flags: Vec<OsString>) -> Result<Self, ExitError> {
         Self::load(Flags::parse(flags, ignore_empty_variables)?)
     }
 
     /// Where the value of `key` comes from.
-    pub fn origin(&self, key: &str) -> &Origin {
-        self.origins.get(key).unwrap_or(&Origin::Default)
+    pub fn origin(&self, key: &str) -> &SettingOrigin {
+        self.origins.get(key).unwrap_or(&SettingOrigin::Default)
     }
 }
 
 /// Reads the configuration file, if there is one.
-pub fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, Failure> {
+pub fn read_file(named: Option<&Path>) -> Result<Option<NodeArgs>, ExitError> {
     let mut faults = Vec::new();
     let read = file::read(named, &mut faults);
-    Failure::if_any(faults)?;
+    ExitError::if_any(faults)?;
     Ok(read.map(|(_, values)| values))
 }
 
 /// The data folder that the configuration file names. The file's mistakes count only if it names none.
-pub fn data_in_file(named: Option<&Path>) -> Result<Option<PathBuf>, Failure> {
+pub fn data_in_file(named: Option<&Path>) -> Result<Option<PathBuf>, ExitError> {
     let mut faults = Vec::new();
     let data = file::read(named, &mut faults).and_then(|(_, values)| values.data);
     if data.is_none() {
-        Failure::if_any(faults)?;
+        ExitError::if_any(faults)?;
     }
     Ok(data)
 }
 
 /// Reads the configuration file for a command without `--config`: `DFNODE_CONFIG`, else the default path.
-pub fn read_default_file() -> Result<Option<NodeArgs>, Failure> {
+pub fn read_default_file() -> Result<Option<NodeArgs>, ExitError> {
     let named = std::env::var_os("DFNODE_CONFIG").filter(|path| !path.is_empty());
     read_file(named.as_deref().map(Path::new))
 }
 
 /// Returns the data folder from the command line, else from the configuration file, else the default.
-pub fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
+pub fn node_folder(typed: Option<&Path>) -> Result<PathBuf, ExitError> {
     if let Some(folder) = typed {
         return Ok(folder.to_owned());
     }
@@ -232,7 +235,7 @@ pub fn node_folder(typed: Option<&Path>) -> Result<PathBuf, Failure> {
 }
 
 /// Merges two tables. A top-level key of `upper` replaces the same key of `lower`.
-pub fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result<T, Failure> {
+pub fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result<T, ExitError> {
     let mut merged = lower;
     for (key, value) in upper {
         merged.insert(key, value);
@@ -240,18 +243,18 @@ pub fn overlay<T: DeserializeOwned>(lower: Table, upper: Table) -> Result<T, Fai
     // This does not fail for tables that were serialized from a `T`.
     merged
         .try_into()
-        .map_err(|error| Failure::new(Exit::Usage, error))
+        .map_err(|error| ExitError::new(Exit::Usage, error))
 }
 
 /// Serializes the values that are set.
-pub fn table_of<T: Serialize>(values: &T) -> Result<Table, Failure> {
-    Table::try_from(values).map_err(Failure::from)
+pub fn table_of<T: Serialize>(values: &T) -> Result<Table, ExitError> {
+    Table::try_from(values).map_err(ExitError::from)
 }
 
-fn origin_of(key: &str, matches: &ArgMatches) -> Origin {
+fn origin_of(key: &str, matches: &ArgMatches) -> SettingOrigin {
     match matches.value_source(&key.replace('-', "_")) {
-        Some(ValueSource::EnvVariable) => Origin::Variable(variable_of(key)),
-        _ => Origin::Flag(format!("--{key}")),
+        Some(ValueSource::EnvVariable) => SettingOrigin::Variable(variable_of(key)),
+        _ => SettingOrigin::Flag(format!("--{key}")),
     }
 }
 

@@ -84,14 +84,14 @@ impl From<&GetError> for Exit {
 
 /// An error with an exit code, by default [`Exit::Other`].
 #[derive(Debug)]
-pub struct Failure {
+pub struct ExitError {
     /// The exit code.
     pub exit: Exit,
     /// The error to print.
     pub error: anyhow::Error,
 }
 
-impl Failure {
+impl ExitError {
     /// Creates a failure with the given exit code.
     pub fn new(exit: Exit, error: impl Into<anyhow::Error>) -> Self {
         Self {
@@ -122,7 +122,7 @@ impl Failure {
     }
 }
 
-impl<E: Into<anyhow::Error>> From<E> for Failure {
+impl<E: Into<anyhow::Error>> From<E> for ExitError {
     fn from(error: E) -> Self {
         let error = error.into();
         let exit = error

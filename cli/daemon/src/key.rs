@@ -10,14 +10,14 @@ use dfnode_node::cluster_key::{
 };
 use dfnode_node::{Warning, WarningKind};
 
-use crate::config::{Origin, Settings, absolute, node_folder, read_default_file};
-use crate::exit::{Exit, Failure};
+use crate::config::{SettingOrigin, Settings, absolute, node_folder, read_default_file};
+use crate::exit::{Exit, ExitError};
 
 pub(crate) use remember::NamedKey;
 
 /// How a node belongs to a cluster.
 #[derive(Debug, Clone)]
-pub enum Membership {
+pub enum KeySource {
     /// Nodes with the same key are peers.
     Keyed(ClusterKeys, KeyOrigin),
     /// Any node that can connect is a peer.
@@ -27,7 +27,7 @@ pub enum Membership {
 }
 
 /// Finds the keys that a node on this host would use with this `--cluster-key` and `--data`.
-pub fn find(file: Option<PathBuf>, data: Option<&Path>) -> Result<ClusterKeys, Failure> {
+pub fn find(file: Option<PathBuf>, data: Option<&Path>) -> Result<ClusterKeys, ExitError> {
     let data = node_folder(data)?;
     let in_file = read_default_file()?.and_then(|values| values.cluster_key);
     let found = with_configured_file(KeyLookup::new(file, &data), in_file)
@@ -39,26 +39,26 @@ pub fn find(file: Option<PathBuf>, data: Option<&Path>) -> Result<ClusterKeys, F
              `dfnode run` makes one, `dfnode key new` prints a new one",
             data.join(KEY_FILE).display()
         );
-        return Err(Failure::new(Exit::Cluster, anyhow!(what)));
+        return Err(ExitError::new(Exit::Cluster, anyhow!(what)));
     };
     Ok(keys)
 }
 
-/// Resolves the membership from `settings`. Returns [`Membership::Alone`] if no cluster is configured.
-pub fn membership(settings: &Settings) -> Result<Membership, Failure> {
+/// Resolves the membership from `settings`. Returns [`KeySource::Alone`] if no cluster is configured.
+pub fn membership(settings: &Settings) -> Result<KeySource, ExitError> {
     let values = &settings.values;
     if values.open == Some(true) {
         if values.cluster_key.is_some() {
-            return Err(Failure::usage(
+            return Err(ExitError::usage(
                 "--open is for running without a key, but --cluster-key names one",
             ));
         }
-        return Ok(Membership::Open);
+        return Ok(KeySource::Open);
     }
     match lookup(settings).find().map_err(unusable)? {
-        Some((keys, origin)) => Ok(Membership::Keyed(keys, origin)),
-        None if values.join.is_empty() && values.join_file.is_none() => Ok(Membership::Alone),
-        None => Err(Failure::new(
+        Some((keys, origin)) => Ok(KeySource::Keyed(keys, origin)),
+        None if values.join.is_empty() && values.join_file.is_none() => Ok(KeySource::Alone),
+        None => Err(ExitError::new(
             Exit::Cluster,
             anyhow!(missing_key_message(settings)),
         )),
@@ -68,19 +68,19 @@ pub fn membership(settings: &Settings) -> Result<Membership, Failure> {
 /// Resolves the membership of a daemon, which creates a key instead of running alone.
 pub(crate) fn membership_of_daemon(
     settings: &Settings,
-    found: Membership,
-) -> Result<Membership, Failure> {
-    if let Membership::Alone = found {
+    found: KeySource,
+) -> Result<KeySource, ExitError> {
+    if let KeySource::Alone = found {
         let (keys, origin) = lookup(settings).find_or_create().map_err(unusable)?;
-        return Ok(Membership::Keyed(keys, origin));
+        return Ok(KeySource::Keyed(keys, origin));
     }
     Ok(found)
 }
 
 /// Warns if the node's key comes from its data folder, although the system's key file holds another.
-pub fn hidden_system_key(membership: &Membership, settings: &Settings) -> Option<Warning> {
+pub fn hidden_system_key(membership: &KeySource, settings: &Settings) -> Option<Warning> {
     let own = settings.data.join(KEY_FILE);
-    let Membership::Keyed(keys, KeyOrigin::File(file)) = membership else {
+    let KeySource::Keyed(keys, KeyOrigin::File(file)) = membership else {
         return None;
     };
     if *file != own || settings.values.cluster_key.is_some() || settings.flags.is_isolated {
@@ -98,7 +98,7 @@ pub fn hidden_system_key(membership: &Membership, settings: &Settings) -> Option
 
 fn lookup(settings: &Settings) -> KeyLookup {
     let values = settings.values.cluster_key.clone();
-    if let Origin::File(_) = settings.origin("cluster-key") {
+    if let SettingOrigin::File(_) = settings.origin("cluster-key") {
         return with_configured_file(lookup_of(None, settings), values);
     }
     lookup_of(values, settings)
@@ -124,8 +124,8 @@ fn with_configured_file(mut lookup: KeyLookup, in_file: Option<PathBuf>) -> KeyL
     lookup
 }
 
-fn unusable(error: KeyError) -> Failure {
-    Failure::new(Exit::Cluster, error)
+fn unusable(error: KeyError) -> ExitError {
+    ExitError::new(Exit::Cluster, error)
 }
 
 fn missing_key_message(settings: &Settings) -> String {
@@ -214,21 +214,21 @@ mod tests {
         let settings = load(&folder, "", &[])
             .map_err(|failure| failure.error)
             .unwrap();
-        assert!(matches!(membership(&settings), Ok(Membership::Alone)));
+        assert!(matches!(membership(&settings), Ok(KeySource::Alone)));
         assert!(!folder.path().join("cluster.key").exists());
         assert!(matches!(
-            membership_of_daemon(&settings, Membership::Alone),
-            Ok(Membership::Keyed(..))
+            membership_of_daemon(&settings, KeySource::Alone),
+            Ok(KeySource::Keyed(..))
         ));
         assert!(folder.path().join("cluster.key").exists());
-        assert!(matches!(membership(&settings), Ok(Membership::Keyed(..))));
+        assert!(matches!(membership(&settings), Ok(KeySource::Keyed(..))));
     }
 
     #[test]
     fn an_open_node_has_no_key() {
         assert!(matches!(
             membership(&loaded("open = true", &["--join", "a"])),
-            Ok(Membership::Open)
+            Ok(KeySource::Open)
         ));
         let both = loaded("", &["--open", "--cluster-key", "/k"]);
         assert_eq!(membership(&both).map(drop).unwrap_err().exit, Exit::Usage);

@@ -14,7 +14,7 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use self::lines::Output;
 use self::repeats::Repeats;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::settings::LogFormat;
 
 /// The default log level of `dfnode run`.
@@ -45,7 +45,11 @@ const INTERNAL_TARGETS: &[(&str, &str)] = &[
 ];
 
 /// Initializes logging. The level comes from `level`, else from `RUST_LOG`, else from the given default.
-pub fn start(format: Option<LogFormat>, level: Option<&str>, default: &str) -> Result<(), Failure> {
+pub fn start(
+    format: Option<LogFormat>,
+    level: Option<&str>,
+    default: &str,
+) -> Result<(), ExitError> {
     let (filter, handle) = reload::Layer::new(filter_or(level, default)?);
     let _ = FILTER.set(handle);
     let repeats = Repeats::new(|| LevelFilter::current() > LevelFilter::INFO);
@@ -69,14 +73,14 @@ pub fn start(format: Option<LogFormat>, level: Option<&str>, default: &str) -> R
 }
 
 /// Changes the level of a daemon's log, by the rule of [`start`]. An invalid level changes nothing.
-pub(crate) fn set_level(level: Option<&str>) -> Result<(), Failure> {
+pub(crate) fn set_level(level: Option<&str>) -> Result<(), ExitError> {
     let filter = filter_or(level, DEFAULT_LEVEL)?;
     Ok(FILTER
         .get()
         .map_or(Ok(()), |handle| handle.reload(filter))?)
 }
 
-fn filter_or(level: Option<&str>, default: &str) -> Result<EnvFilter, Failure> {
+fn filter_or(level: Option<&str>, default: &str) -> Result<EnvFilter, ExitError> {
     let variable = env::var(EnvFilter::DEFAULT_ENV)
         .ok()
         .filter(|text| !text.is_empty());
@@ -84,13 +88,13 @@ fn filter_or(level: Option<&str>, default: &str) -> Result<EnvFilter, Failure> {
 }
 
 /// Validates log filter directives.
-pub(crate) fn check(directives: &str) -> Result<(), Failure> {
+pub(crate) fn check(directives: &str) -> Result<(), ExitError> {
     filter(directives).map(drop)
 }
 
-fn filter(directives: &str) -> Result<EnvFilter, Failure> {
+fn filter(directives: &str) -> Result<EnvFilter, ExitError> {
     EnvFilter::try_new(with_internal_crates(directives))
-        .map_err(|error| Failure::usage(format!("`{directives}` is not a log level: {error}")))
+        .map_err(|error| ExitError::usage(format!("`{directives}` is not a log level: {error}")))
 }
 
 /// Lets a directive for a public crate, or for one of its modules, also apply to the internal crate that has the code.

@@ -168,7 +168,7 @@ impl NodeLabels {
 }
 
 #[derive(Deserialize)]
-struct Host {
+struct KubernetesNode {
     metadata: Metadata,
 }
 
@@ -193,7 +193,7 @@ async fn host_metadata() -> anyhow::Result<Metadata> {
     let api = Api::of_pod()?;
     // With version 0 the API answers from its cache.
     let path = format!("nodes/{}?resourceVersion=0", variable("NODE_NAME")?);
-    let host: Host = api.get(&path, METADATA_ONLY, MAX_RESPONSE_BYTES).await?;
+    let host: KubernetesNode = api.get(&path, METADATA_ONLY, MAX_RESPONSE_BYTES).await?;
     Ok(host.metadata)
 }
 

@@ -23,8 +23,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::config::{Flags, SYSTEM_DATA, Settings, absolute, fallback_folders, temporary_folders};
-use crate::exit::{Exit, Failure};
-use crate::key::{self, Membership};
+use crate::exit::{Exit, ExitError};
+use crate::key::{self, KeySource};
 use crate::node_labels::NodeLabels;
 use crate::process::Process;
 use crate::reload::{self, Running};
@@ -52,7 +52,10 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `dfnode run`: runs a daemon that has the process to itself, until it is stopped. The metrics show `commit`.
-pub fn run(settings: Settings, commit: &'static str) -> BoxFuture<'static, Result<Exit, Failure>> {
+pub fn run(
+    settings: Settings,
+    commit: &'static str,
+) -> BoxFuture<'static, Result<Exit, ExitError>> {
     Box::pin(async move {
         let hangups = signals::hangups()?;
         let daemon = Box::pin(Daemon::start_in(Process::Own { hangups, commit }, settings)).await?;
@@ -65,14 +68,14 @@ pub fn run(settings: Settings, commit: &'static str) -> BoxFuture<'static, Resul
 pub struct Daemon {
     node: Node,
     services: Services,
-    state: Box<State>,
+    state: Box<StateAcrossRestarts>,
 }
 
 /// What a daemon keeps when its node restarts.
-struct State {
+struct StateAcrossRestarts {
     process: Process,
     running: Running,
-    membership: Membership,
+    membership: KeySource,
     labels: NodeLabels,
     is_renewed: AtomicBool,
     /// The proxy, between two nodes.
@@ -82,14 +85,14 @@ struct State {
 impl Daemon {
     /// Starts a daemon with these flags of `dfnode run`. A process can have several, because this handles no signal,
     /// starts no log, and takes no setting from a variable or from `/etc/dfnode`.
-    pub fn start(flags: Vec<OsString>) -> BoxFuture<'static, Result<Self, Failure>> {
+    pub fn start(flags: Vec<OsString>) -> BoxFuture<'static, Result<Self, ExitError>> {
         Box::pin(async {
             let settings = Settings::load(Flags::isolated(flags)?)?;
             Box::pin(Self::start_in(Process::Shared, settings)).await
         })
     }
 
-    async fn start_in(process: Process, settings: Settings) -> Result<Self, Failure> {
+    async fn start_in(process: Process, settings: Settings) -> Result<Self, ExitError> {
         // Check the key first, so that a node that cannot join leaves no folder behind.
         let membership =
             key::membership(&settings).map_err(|failure| name_owner(failure, &settings.data))?;
@@ -97,7 +100,7 @@ impl Daemon {
         let membership = key::membership_of_daemon(&settings, membership)?;
         announce(&membership, &settings);
         let labels = NodeLabels::read(&settings).await;
-        let state = Box::new(State {
+        let state = Box::new(StateAcrossRestarts {
             process,
             running: Running::new(settings, &membership),
             membership,
@@ -122,7 +125,7 @@ impl Daemon {
     pub fn serve(
         mut self,
         mut stop: BoxFuture<'static, ()>,
-    ) -> BoxFuture<'static, Result<Exit, Failure>> {
+    ) -> BoxFuture<'static, Result<Exit, ExitError>> {
         Box::pin(async move {
             loop {
                 let run = run_until_stopped(self.node, self.services, &mut self.state, &mut stop);
@@ -137,13 +140,16 @@ impl Daemon {
 
 /// Starts the node and what runs beside it.
 fn start_serving(
-    state: Box<State>,
+    state: Box<StateAcrossRestarts>,
     is_restart: bool,
-) -> BoxFuture<'static, Result<Daemon, Failure>> {
+) -> BoxFuture<'static, Result<Daemon, ExitError>> {
     Box::pin(start_parts(state, is_restart))
 }
 
-async fn start_parts(mut state: Box<State>, is_restart: bool) -> Result<Daemon, Failure> {
+async fn start_parts(
+    mut state: Box<StateAcrossRestarts>,
+    is_restart: bool,
+) -> Result<Daemon, ExitError> {
     let (running, membership) = (&mut state.running, &state.membership);
     let own = node_config(&running.settings, membership.clone(), Role::Daemon)?;
     let zone = state.labels.zone().unwrap_or(own.labels.zone);
@@ -196,8 +202,8 @@ async fn start_parts(mut state: Box<State>, is_restart: bool) -> Result<Daemon, 
         }
     };
     let key_file = match membership {
-        Membership::Keyed(_, KeyOrigin::File(file)) => Some(absolute(file)),
-        Membership::Keyed(..) | Membership::Open | Membership::Alone => None,
+        KeySource::Keyed(_, KeyOrigin::File(file)) => Some(absolute(file)),
+        KeySource::Keyed(..) | KeySource::Open | KeySource::Alone => None,
     };
     let of_steering = services.steering.warnings();
     node.handle().hooks().show_warnings(move |who| {
@@ -219,7 +225,7 @@ async fn start_parts(mut state: Box<State>, is_restart: bool) -> Result<Daemon, 
 }
 
 /// The folder to try if another host uses this user's default one, as with a home on NFS. Commands look there too.
-fn next_folder(failure: &Failure, settings: &Settings) -> Option<PathBuf> {
+fn next_folder(failure: &ExitError, settings: &Settings) -> Option<PathBuf> {
     let (error, taken) = (failure.error.downcast_ref::<StartError>()?, &settings.data);
     if !matches!(error, StartError::Store(OpenError::InUseElsewhere { .. }))
         || settings.values.data.is_some()
@@ -236,13 +242,13 @@ fn next_folder(failure: &Failure, settings: &Settings) -> Option<PathBuf> {
 async fn run_until_stopped(
     node: Node,
     mut services: Services,
-    state: &mut State,
+    state: &mut StateAcrossRestarts,
     stop: &mut BoxFuture<'static, ()>,
-) -> Result<Option<Exit>, Failure> {
+) -> Result<Option<Exit>, ExitError> {
     let (running, process) = (&mut state.running, &mut state.process);
     let handle = node.handle();
     let mut stopped = Box::pin(node.stopped());
-    let too_slow = |_| Failure::new(Exit::Other, anyhow!("the node did not stop in time"));
+    let too_slow = |_| ExitError::new(Exit::Other, anyhow!("the node did not stop in time"));
     let data = running.settings.data.clone();
     let is_restart = tokio::select! {
         biased;
@@ -345,19 +351,19 @@ async fn drain(node: &Handle, proxy: Option<Proxy>, limit: Duration) {
 }
 
 /// Logs where the key and configuration come from, and warns if the cluster is open.
-fn announce(membership: &Membership, settings: &Settings) {
+fn announce(membership: &KeySource, settings: &Settings) {
     match membership {
-        Membership::Open => warn!(
+        KeySource::Open => warn!(
             "RUNNING WITHOUT A KEY (--open): whoever reaches this host on a private address joins the cluster, \
              gets what it shares and can give it wrong files"
         ),
-        Membership::Keyed(_, KeyOrigin::Created(path)) => info!(
+        KeySource::Keyed(_, KeyOrigin::Created(path)) => info!(
             "made a cluster key in {}; copy it to every host that should join",
             absolute(path).display()
         ),
-        Membership::Keyed(_, KeyOrigin::File(path)) => info!("cluster key from {}", path.display()),
-        Membership::Keyed(_, KeyOrigin::Variable) => info!("cluster key from DFNODE_CLUSTER_KEY"),
-        Membership::Alone => {}
+        KeySource::Keyed(_, KeyOrigin::File(path)) => info!("cluster key from {}", path.display()),
+        KeySource::Keyed(_, KeyOrigin::Variable) => info!("cluster key from DFNODE_CLUSTER_KEY"),
+        KeySource::Alone => {}
     }
     if let Some(hidden) = key::hidden_system_key(membership, settings) {
         warn!("{hidden}");
@@ -373,7 +379,7 @@ async fn start(
     options: StartOptions,
     settings: &Settings,
     is_restart: bool,
-) -> Result<Node, Failure> {
+) -> Result<Node, ExitError> {
     let mut last = None;
     for _ in 0..MAX_ATTEMPTS {
         match start_when_free(&config, &options).await {
@@ -397,11 +403,11 @@ async fn start(
                     Some(in_use) => error.context(in_use),
                     None => error,
                 };
-                return Err(Failure::new(Exit::Other, error));
+                return Err(ExitError::new(Exit::Other, error));
             }
         }
     }
-    Err(last.map_or_else(|| Failure::usage("the folder is in use"), Failure::from))
+    Err(last.map_or_else(|| ExitError::usage("the folder is in use"), ExitError::from))
 }
 
 /// Starts the node as soon as its folder is free, and waits at most [`RETRY_INTERVAL`] for that.
@@ -418,7 +424,7 @@ async fn start_when_free(config: &Config, options: &StartOptions) -> Result<Node
 }
 
 /// Adds advice to a start error.
-fn not_started(error: StartError, settings: &Settings) -> Failure {
+fn not_started(error: StartError, settings: &Settings) -> ExitError {
     let is_busy = matches!(
         &error,
         StartError::Bind(BindError::Listen { source, .. }) if source.kind() == io::ErrorKind::AddrInUse
@@ -429,7 +435,7 @@ fn not_started(error: StartError, settings: &Settings) -> Failure {
     } else {
         error
     };
-    name_owner(Failure::new(Exit::Other, error), &settings.data)
+    name_owner(ExitError::new(Exit::Other, error), &settings.data)
 }
 
 /// Asks an embedded node to stop. Fails if the node is a daemon.

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tracing::{info, warn};
 
 use crate::config::{Settings, cluster};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::settings::StatusAddr;
 use crate::start::{proxy_config, system_name};
 
@@ -30,14 +30,14 @@ pub(crate) struct ServicesConfig {
 
 impl ServicesConfig {
     /// `roots` are trusted beside those that `settings` name.
-    pub(crate) fn of(settings: &Settings, roots: &[Vec<u8>]) -> Result<Self, Failure> {
+    pub(crate) fn of(settings: &Settings, roots: &[Vec<u8>]) -> Result<Self, ExitError> {
         let (values, mut listening) = (&settings.values, settings.clone());
         let proxy_of = |settings| {
             let mut config = proxy_config(settings)?;
             if let Some(config) = &mut config {
                 config.cacert.extend_from_slice(roots);
             }
-            Ok::<_, Failure>(config)
+            Ok::<_, ExitError>(config)
         };
         // Preheats read images with these settings even if the proxy is off.
         listening
@@ -63,9 +63,10 @@ impl ServicesConfig {
             followed: settings.followed.clone(),
         };
         for key in &values.overridable {
-            cluster::check_key(key).map_err(|why| Failure::usage(format!("overridable: {why}")))?;
+            cluster::check_key(key)
+                .map_err(|why| ExitError::usage(format!("overridable: {why}")))?;
         }
-        check_card(&steering.name, &steering.labels).map_err(Failure::usage)?;
+        check_card(&steering.name, &steering.labels).map_err(ExitError::usage)?;
         Ok(Self {
             proxy: proxy_of(settings)?,
             steering,
@@ -82,13 +83,13 @@ impl Services {
         settings: &Settings,
         node: Handle,
         paused: Option<Proxy>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ExitError> {
         let steering = Steering::start(saved, config.steering, node_labels, node.clone()).await?;
         let proxy = match config.proxy {
             Some(config) => Some(
                 start_proxy(config, settings, node, paused)
                     .await
-                    .map_err(|error| Failure::new(Exit::Other, error))?,
+                    .map_err(|error| ExitError::new(Exit::Other, error))?,
             ),
             None => None,
         };

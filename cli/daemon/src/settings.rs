@@ -14,11 +14,12 @@ pub use folder::FolderOrOff;
 pub use get::GetOptions;
 pub use log::{LogArgs, LogFormat};
 pub use rate::{Rate, bits_warning};
-pub use rows::Scope;
+pub use rows::ReloadScope;
 pub(crate) use table::DRAIN_TIMEOUT;
 pub use table::NodeArgs;
 pub use values::{
-    Advertised, Endpoint, Filter, Span, StatusAddr, StoreFolder, ValueError, filter, wrong,
+    AdvertisedAddress, DurationValue, IgnoredQueryParams, JoinAddress, StatusAddr, StoreFolder,
+    ValueError, filter, wrong,
 };
 pub use variables::{ignore_empty_variables, variable_error, variable_of};
 
@@ -34,16 +35,16 @@ const LISTED_AFTER: [(&str, &str); 5] = [
 
 /// Returns the keys of all settings in `--help` order.
 pub fn keys() -> Vec<String> {
-    keys_with(Scope::Restart)
+    keys_with(ReloadScope::Restart)
 }
 
 /// Returns the keys of the settings whose scope is `least` or wider.
-pub fn keys_with(least: Scope) -> Vec<String> {
+pub fn keys_with(least: ReloadScope) -> Vec<String> {
     let rows = NodeArgs::ROWS.iter().filter(|(_, scope)| *scope >= least);
     let mut keys: Vec<_> = rows.map(|(name, _)| name.replace('_', "-")).collect();
     for (key, after) in LISTED_AFTER {
         let place = |wanted| keys.iter().position(|key| key == wanted);
-        if least > Scope::Restart
+        if least > ReloadScope::Restart
             && let (Some(from), Some(to)) = (place(key), place(after))
         {
             let key = keys.remove(from);

@@ -24,15 +24,15 @@ use rustix::io::Errno;
 use tokio::net::TcpSocket;
 
 use crate::config::{
-    DEFAULT_LISTEN, FOLDER_MODE, Origin, Settings, absolute, certificates, routes,
+    DEFAULT_LISTEN, FOLDER_MODE, SettingOrigin, Settings, absolute, certificates, routes,
 };
-use crate::exit::{Exit, Failure};
-use crate::key::Membership;
-use crate::settings::{NodeArgs, Span, StatusAddr};
+use crate::exit::{Exit, ExitError};
+use crate::key::KeySource;
+use crate::settings::{DurationValue, NodeArgs, StatusAddr};
 use crate::threads;
 
 /// Creates the data folder if it is missing.
-pub fn make_folder(data: &Path) -> Result<(), Failure> {
+pub fn make_folder(data: &Path) -> Result<(), ExitError> {
     folder::make_trusted(data, FOLDER_MODE).with_context(|| {
         format!(
             "cannot use {} as the node's folder; give another with --data",
@@ -43,7 +43,7 @@ pub fn make_folder(data: &Path) -> Result<(), Failure> {
 }
 
 /// Adds the remedy if access was denied and the data folder is another user's, as when a pod follows the package.
-pub(crate) fn name_owner(mut failure: Failure, data: &Path) -> Failure {
+pub(crate) fn name_owner(mut failure: ExitError, data: &Path) -> ExitError {
     let mut causes = failure.error.chain();
     let is_denied = causes.any(|cause| {
         let errno = cause.downcast_ref().and_then(Errno::from_io_error);
@@ -65,7 +65,7 @@ pub(crate) fn name_owner(mut failure: Failure, data: &Path) -> Failure {
 }
 
 /// The settings that a node needs at its start, besides [`node_config`].
-pub fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, Failure> {
+pub fn start_options(settings: &Settings, role: Role) -> Result<StartOptions, ExitError> {
     let mut options = StartOptions::new(routes(settings, role)?);
     settings.values.set_start_options(&mut options);
     if let Some(named) = &settings.values.extra_socket
@@ -110,31 +110,31 @@ fn proxy_addresses(values: &NodeArgs) -> Vec<SocketAddr> {
 }
 
 /// Reads the token for the node's parents, if it has any.
-pub fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>, Failure> {
+pub fn parent_config(settings: &Settings) -> Result<Option<ParentConfig>, ExitError> {
     let values = &settings.values;
     if values.parent.is_empty() {
         return Ok(None);
     }
     let Some(file) = values.parent_token_file.as_deref().map(absolute) else {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--parent needs --parent-token-file; `dfnode access grant NAME --role viewer` prints a token in the parent's cluster",
         ));
     };
     let unusable =
-        |error| Failure::usage(format!("cannot use {}: {error}", redact::file_name(&file)));
+        |error| ExitError::usage(format!("cannot use {}: {error}", redact::file_name(&file)));
     let config = ParentConfig::new(values.parent.clone(), file.clone());
     config.map(Some).map_err(unusable)
 }
 
 /// The status page's certificate, if it has one.
-pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, Failure> {
+pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, ExitError> {
     match (&values.status_cert, &values.status_key) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(Failure::usage("--status-key needs --status-cert")),
+        (None, Some(_)) => Err(ExitError::usage("--status-key needs --status-cert")),
         (Some(certificate), key) => {
             let loaded =
                 dfnode_cluster::status_tls(certificate, key.as_ref().unwrap_or(certificate));
-            loaded.map(Some).map_err(Failure::usage)
+            loaded.map(Some).map_err(ExitError::usage)
         }
     }
 }
@@ -142,16 +142,16 @@ pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, Failure
 /// The configuration of a node that `settings` describe.
 pub fn node_config(
     settings: &Settings,
-    membership: Membership,
+    membership: KeySource,
     role: Role,
-) -> Result<Config, Failure> {
+) -> Result<Config, ExitError> {
     let values = &settings.values;
-    let is_alone = matches!(membership, Membership::Alone);
+    let is_alone = matches!(membership, KeySource::Alone);
     let keys = match membership {
-        Membership::Keyed(keys, _) => keys,
-        Membership::Open => ClusterKeys::open(),
+        KeySource::Keyed(keys, _) => keys,
+        KeySource::Open => ClusterKeys::open(),
         // A random key keeps all other nodes out.
-        Membership::Alone => ClusterKeys::new(Token::generate()),
+        KeySource::Alone => ClusterKeys::new(Token::generate()),
     };
     let mut config = Config::new(settings.data.clone(), keys);
     config.role = role;
@@ -174,7 +174,7 @@ pub fn node_config(
     config.mdns = !is_alone && values.no_mdns != Some(true);
     if let Some(zone) = &values.zone {
         config.labels.zone =
-            Zone::try_new(zone).map_err(|error| Failure::new(Exit::Usage, error))?;
+            Zone::try_new(zone).map_err(|error| ExitError::new(Exit::Usage, error))?;
     }
     set(&mut config.labels.leech, values.leech);
     set(
@@ -188,7 +188,7 @@ pub fn node_config(
     config.limits.task = values.local_limit.as_ref().map(|rate| rate.bytes);
     set(&mut config.max_age, values.max_age.map(|span| span.0));
     if let Some(path) = &values.cacert {
-        let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;
+        let pem = certificates(path).map_err(|error| ExitError::new(Exit::Usage, error))?;
         config.source.cacert.push(pem);
     }
     match values.status {
@@ -200,12 +200,12 @@ pub fn node_config(
 }
 
 /// Returns the proxy's configuration, or `None` if the proxy is off.
-pub fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, Failure> {
+pub fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, ExitError> {
     let values = &settings.values;
     let mut config = ProxyConfig::new(settings.data.clone());
     match values.proxy {
         Some(StatusAddr::Off) if matches!(values.pod_proxy, Some(StatusAddr::At(_))) => {
-            return Err(Failure::usage(
+            return Err(ExitError::usage(
                 "--pod-proxy needs the proxy; leave out `--proxy off`",
             ));
         }
@@ -218,7 +218,7 @@ pub fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, Failure>
     set(&mut config.prefetch, values.prefetch);
     set(&mut config.mirror_upstream, values.mirror_upstream.clone());
     if let Some(path) = &values.cacert {
-        let pem = certificates(path).map_err(|error| Failure::new(Exit::Usage, error))?;
+        let pem = certificates(path).map_err(|error| ExitError::new(Exit::Usage, error))?;
         config.cacert.push(pem);
     }
     Ok(Some(config))
@@ -229,7 +229,7 @@ pub fn start_proxy_at(
     socket: TcpSocket,
     settings: &Settings,
     node: Handle,
-) -> Result<Proxy, Failure> {
+) -> Result<Proxy, ExitError> {
     const BACKLOG: u32 = 1024;
     let config = proxy_config(settings)?.context("the setting `proxy` is off")?;
     let (listener, tools) = (socket.listen(BACKLOG)?, settings.values.tools());
@@ -262,7 +262,7 @@ pub fn is_folder_unusable(error: &StartError) -> bool {
 }
 
 /// The limits of the cache that `settings` describe.
-pub fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
+pub fn store_config(settings: &Settings) -> Result<StoreConfig, ExitError> {
     // The folder may not exist yet, so use its nearest existing ancestor.
     let data = absolute(&settings.data);
     let there = data
@@ -280,7 +280,7 @@ pub fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
         config.free_floor_bytes = keep_free.of(total);
         // What an operator sets for the cluster is a hard floor, even on the hosts of the chart.
         if let Some(in_use) = settings.values.keep_free_in_use
-            && !matches!(settings.origin("keep-free"), Origin::Cluster(_))
+            && !matches!(settings.origin("keep-free"), SettingOrigin::Cluster(_))
         {
             config.free_floor_bytes = config.free_floor_bytes.min(in_use.of(total));
         }
@@ -291,8 +291,8 @@ pub fn store_config(settings: &Settings) -> Result<StoreConfig, Failure> {
 }
 
 /// Returns the defaults that can be expressed as settings.
-pub fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
-    let alone = Membership::Alone;
+pub fn defaults(settings: &Settings) -> Result<NodeArgs, ExitError> {
+    let alone = KeySource::Alone;
     let mut unset = settings.clone();
     unset.values = NodeArgs::default();
     let config = node_config(&unset, alone, Role::Daemon)?;
@@ -310,7 +310,7 @@ pub fn defaults(settings: &Settings) -> Result<NodeArgs, Failure> {
         source_concurrency: u8::try_from(config.tracker.source_readers)
             .ok()
             .and_then(NonZeroU8::new),
-        max_age: Some(Span(config.max_age)),
+        max_age: Some(DurationValue(config.max_age)),
         ..NodeArgs::constant_defaults()
     })
 }
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn an_embedded_node_avoids_the_default_port() {
         let port = |file: &str, role| {
-            let config = node_config(&loaded(file, &[]), Membership::Alone, role);
+            let config = node_config(&loaded(file, &[]), KeySource::Alone, role);
             config
                 .map_err(|failure| failure.error)
                 .unwrap()

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::containerd::layers;
 use crate::engine::{self, Engine, HOSTS_FILE, Mode};
 use crate::host::Host;
-use crate::inspect::Survey;
+use crate::inspect::HostInspector;
 use crate::journal::Journal;
 use crate::service::Service;
 use crate::trust::{self, IsOwn};
@@ -15,7 +15,7 @@ use crate::trust::{self, IsOwn};
 /// # Errors
 /// If a file cannot be read or written. The journal holds the changes made until then.
 pub fn write(
-    survey: &Survey,
+    survey: &HostInspector,
     engine: Engine,
     mode: Option<Mode>,
     authority: impl FnOnce() -> anyhow::Result<String>,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::CONTAINERD_HOSTS_DIR;
 use crate::hosts_file::server_name;
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 
 /// Where the node looks for a server's certificate authorities. A new folder in the first hides no `_default`.
 const NODE_TRUSTS: [&str; 3] = [
@@ -17,7 +17,7 @@ const IN_HOSTS_DIR: &str = ".dfnode-trust";
 
 /// Plans a copy of the `files` that the settings of `registry` name for `server`, unless the node reads them.
 pub(crate) fn share(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     plan: &mut Plan,
     registry: &str,
     server: Option<&str>,
@@ -56,7 +56,7 @@ pub(crate) fn share(
         let folder = server.unwrap_or("REGISTRY");
         let remedy =
             format!("copy it to {CONTAINERD_HOSTS_DIR}/{folder}/ca.crt, then run setup again");
-        return plan.lacks(Scope::Some, problem, remedy);
+        return plan.lacks(AffectedPulls::Some, problem, remedy);
     };
     // Several registries can name one mirror, each with other files.
     let copy = if server_name(registry).as_deref() == server {
@@ -67,7 +67,7 @@ pub(crate) fn share(
     let change = Change {
         path: root.join(name).join(copy),
         text: missing.join("\n") + "\n",
-        scope: Scope::Some,
+        scope: AffectedPulls::Some,
         problem,
         excerpt: format!("a copy of {}", file.display()),
     };

@@ -23,7 +23,7 @@ use crate::engine::{CONTAINERD_HOSTS_DIR, DOCKER_HOSTS_DIR, Engine, Mode};
 use crate::finding::Finding;
 use crate::host::Host;
 use crate::hosts_dir::HostsDir;
-use crate::plan::{Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::proxy_mode;
 
 /// The snapshotters that fetch layers themselves, and the folders of their settings.
@@ -40,7 +40,7 @@ pub(crate) fn is_bundled(host: &Host) -> bool {
 }
 
 /// Returns a plan for each containerd on the host.
-pub(crate) fn plans(context: &Context<'_>, mode: Mode) -> Result<Vec<Plan>, Finding> {
+pub(crate) fn plans(context: &PlanInput<'_>, mode: Mode) -> Result<Vec<Plan>, Finding> {
     let mut all = Installation::all(&context.host);
     if let Some(folder) = context.hosts_dir {
         let index = all.iter().position(|found| found.hosts_dir == folder);
@@ -67,7 +67,7 @@ pub(crate) fn plans(context: &Context<'_>, mode: Mode) -> Result<Vec<Plan>, Find
 
 /// Plans for `--hosts-dir`, which is written even if the configuration cannot be read.
 fn only_hosts_dir(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     installation: &Installation,
     folder: &Path,
 ) -> Result<Plan, Finding> {
@@ -79,7 +79,7 @@ fn only_hosts_dir(
         }
         Err(finding) => {
             let mut plan = Plan::new("containerd", Mode::Mirror);
-            plan.manual.push((Scope::All, finding));
+            plan.manual.push((AffectedPulls::All, finding));
             (plan, Vec::new())
         }
     };
@@ -151,7 +151,7 @@ impl Planner<'_> {
             self.add_endpoints()?;
         } else if let Some(problem) = self.why_no_root() {
             if let Some(remedy) = self.patch_remedy(&root) {
-                self.plan.lacks(Scope::All, problem, remedy);
+                self.plan.lacks(AffectedPulls::All, problem, remedy);
             } else {
                 let mut file = self.config.registry_file().clone();
                 file.set(&["config_path"], root.display().to_string())?;
@@ -244,10 +244,10 @@ impl Planner<'_> {
                 folder.display(),
                 main.display()
             );
-            self.plan.lacks(Scope::All, problem, remedy);
+            self.plan.lacks(AffectedPulls::All, problem, remedy);
         } else if !self.plan.has_cri {
             self.plan.lacks(
-                Scope::All,
+                AffectedPulls::All,
                 unread("its CRI plugin is disabled"),
                 "remove it from disabled_plugins and restart containerd",
             );
@@ -259,8 +259,11 @@ impl Planner<'_> {
                 generated.unwrap_or(remedy)
             ));
         } else if let Some(why) = self.why_no_root() {
-            self.plan
-                .lacks(Scope::All, unread(&why), generated.unwrap_or(remedy));
+            self.plan.lacks(
+                AffectedPulls::All,
+                unread(&why),
+                generated.unwrap_or(remedy),
+            );
         } else if let Some(first) = self
             .roots()
             .first()
@@ -268,7 +271,7 @@ impl Planner<'_> {
         {
             let why = format!("its config_path starts with {}", first.display());
             self.plan.lacks(
-                Scope::All,
+                AffectedPulls::All,
                 unread(&why),
                 "give that folder as --hosts-dir, or as containerd.hostsDir in the Helm chart",
             );
@@ -304,7 +307,7 @@ impl Planner<'_> {
     fn check_headers(&mut self) {
         for name in self.config.registries("headers").into_keys() {
             if (self.context.is_credential)(name) {
-                self.plan.caveats.push((Scope::Layers, format!(
+                self.plan.caveats.push((AffectedPulls::Layers, format!(
                     "registry.headers has {name}, which a pin does not send, so pulls of pinned images may fail while their registry is down; remove that header unless a registry needs it"
                 )));
             }
@@ -321,7 +324,7 @@ impl Planner<'_> {
         let names_node = |path: &PathBuf| host.text(path).contains(&node);
         for (name, folder) in FETCHING_SNAPSHOTTERS {
             if chosen == Some(name) && !host.list(folder, "").iter().any(names_node) {
-                self.plan.caveats.push((Scope::Some, format!(
+                self.plan.caveats.push((AffectedPulls::Some, format!(
                     "the snapshotter {name} fetches layers itself, and those are shared only if its own settings in {folder} lead to {node}"
                 )));
             }

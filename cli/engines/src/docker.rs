@@ -6,13 +6,13 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use self::settings::{COMMAND_LINE, Docker, PROXIES};
+use self::settings::{COMMAND_LINE, DockerSettings, PROXIES};
 use crate::engine::{DEFAULT_HOSTS, DOCKER_HOSTS_DIR, Engine, HOSTS_FILE, Mode};
 use crate::finding::Finding;
 use crate::host::Host;
 use crate::hosts_dir::HostsDir;
-use crate::hosts_file::{Obstacle, is_registry, server_name};
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::hosts_file::{UnservedReason, is_registry, server_name};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::process::{Process, flag};
 use crate::proxy_mode;
 use crate::variables::Variables;
@@ -24,8 +24,8 @@ const PUBLIC_REGISTRIES: [&str; 8] = [
 ];
 
 /// Plans for dockerd. Without `mode`, it uses a mirror if that covers all registries.
-pub(crate) fn plan(context: &Context<'_>, mode: Option<Mode>) -> Result<Plan, Finding> {
-    let docker = Docker::load(&context.host)?;
+pub(crate) fn plan(context: &PlanInput<'_>, mode: Option<Mode>) -> Result<Plan, Finding> {
+    let docker = DockerSettings::load(&context.host)?;
     let reads_hosts_files = docker.reads_hosts_files(&context.host);
     let prefers_mirror = reads_hosts_files && docker.insecure_network().is_none();
     let mut plan = Plan::new(
@@ -56,8 +56,8 @@ pub(crate) fn plan(context: &Context<'_>, mode: Option<Mode>) -> Result<Plan, Fi
     Ok(plan)
 }
 
-impl Docker {
-    fn proxy(&self, context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
+impl DockerSettings {
+    fn proxy(&self, context: &PlanInput<'_>, plan: &mut Plan) -> Result<(), Finding> {
         if flag(&self.args, &["--https-proxy"])
             .iter()
             .any(|url| !context.is_node(url))
@@ -104,7 +104,7 @@ impl Docker {
         };
         proxy_mode::check_running(context, plan, &self.service, self.process.as_ref(), loaded);
         for registry in self.insecure() {
-            plan.manual.push((Scope::Some, Finding::new(
+            plan.manual.push((AffectedPulls::Some, Finding::new(
                 format!("{registry} is in insecure-registries, and the node shares nothing from a registry whose certificate it cannot verify"),
                 format!("put the registry's certificate authority in {DOCKER_HOSTS_DIR}/REGISTRY/ca.crt, and remove that entry"),
             )));
@@ -113,7 +113,7 @@ impl Docker {
     }
 
     /// Plans `hosts.toml` files. A mirror in one turns off `registry-mirrors` and `insecure-registries`.
-    fn hosts_files(&self, context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
+    fn hosts_files(&self, context: &PlanInput<'_>, plan: &mut Plan) -> Result<(), Finding> {
         if let Some(network) = self.insecure_network() {
             return Err(Finding::new(
                 format!("a mirror would turn off insecure-registries for {network}"),
@@ -135,8 +135,8 @@ impl Docker {
         folder.plan(context, plan)?;
         for registry in &folder.excluded {
             plan.manual.push((
-                Scope::Some,
-                Obstacle::Insecure.finding(registry, Path::new("insecure-registries")),
+                AffectedPulls::Some,
+                UnservedReason::Insecure.finding(registry, Path::new("insecure-registries")),
             ));
         }
         check_logins(&context.host, plan);
@@ -160,7 +160,7 @@ impl Docker {
         );
         if matches!(host.read_from_disk(&folder.join(HOSTS_FILE)), Ok(Some(_))) {
             let problem = format!("{} turns off {harm}", folder.display());
-            plan.lacks(Scope::Some, problem, "dfnode setup docker --write");
+            plan.lacks(AffectedPulls::Some, problem, "dfnode setup docker --write");
         }
         plan.only = Some("the registries in /etc/docker/certs.d");
         plan.notes.push(format!(
@@ -170,7 +170,7 @@ impl Docker {
     }
 
     /// Plans `registry-mirrors`. The node goes behind the mirrors that it does not read from, so that they stay in use.
-    fn hub_mirror(&self, context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
+    fn hub_mirror(&self, context: &PlanInput<'_>, plan: &mut Plan) -> Result<(), Finding> {
         plan.only = Some("Docker Hub");
         let (url, upstream) = (context.url(), mirror_upstream(context));
         let is_upstream = |mirror: &str| {
@@ -222,7 +222,7 @@ impl Docker {
                 "images of docker.io are not shared if they come from {}, because the node does not read from there",
                 names.join(" or ")
             );
-            plan.lacks(Scope::Some, problem, remedy);
+            plan.lacks(AffectedPulls::Some, problem, remedy);
         }
         let is_loaded = match &self.info {
             Some(info) => info["RegistryConfig"]["Mirrors"][names.len()]
@@ -234,7 +234,7 @@ impl Docker {
             plan.needs_start(&context.host, &self.service.restart());
         } else if !is_loaded {
             plan.lacks(
-                Scope::Reload,
+                AffectedPulls::Reload,
                 "the running docker has older settings",
                 "systemctl reload docker",
             );
@@ -251,7 +251,7 @@ impl Docker {
 
     fn change(
         &self,
-        context: &Context<'_>,
+        context: &PlanInput<'_>,
         plan: &mut Plan,
         settings: &Value,
         problem: &str,
@@ -260,7 +260,7 @@ impl Docker {
         let change = Change {
             path: self.path.clone(),
             text: format!("{settings:#}\n"),
-            scope: Scope::All,
+            scope: AffectedPulls::All,
             problem: format!("{problem} in {}", self.path.display()),
             excerpt,
         };
@@ -269,7 +269,7 @@ impl Docker {
 }
 
 /// Returns the URL from which the node reads the images of a client that names no registry.
-fn mirror_upstream(context: &Context<'_>) -> Option<String> {
+fn mirror_upstream(context: &PlanInput<'_>) -> Option<String> {
     let of_process = |node: Process| {
         let typed = flag(&node.args, &["--mirror-upstream"]).pop();
         typed.map(str::to_owned).or_else(|| {
@@ -299,7 +299,7 @@ fn check_logins(host: &Host, plan: &mut Plan) {
                 registry.escape_debug()
             );
             plan.lacks(
-                Scope::Some,
+                AffectedPulls::Some,
                 problem,
                 "dfnode setup docker --mode proxy --write",
             );

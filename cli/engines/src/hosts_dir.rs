@@ -13,7 +13,7 @@ use crate::engine::{DEFAULT_HOSTS, HOSTS_FILE, MARK};
 use crate::finding::Finding;
 use crate::host::{Host, file_name};
 use crate::hosts_file::{HostsFile, Route, is_registry, server_name};
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 
 /// The folders that an engine reads.
 #[derive(Default)]
@@ -31,7 +31,7 @@ pub(crate) struct HostsDir {
 
 impl HostsDir {
     /// Plans all `hosts.toml` files.
-    pub(crate) fn plan(&self, context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
+    pub(crate) fn plan(&self, context: &PlanInput<'_>, plan: &mut Plan) -> Result<(), Finding> {
         plan.hosts_dir = Some(self.root.clone());
         let mut folders = self.folders(&context.host);
         let default = folders
@@ -51,7 +51,7 @@ impl HostsDir {
                 let change = Change {
                     path: self.root.join(registry).join(HOSTS_FILE),
                     text: format!("{MARK}\n{excerpt}"),
-                    scope: Scope::Some,
+                    scope: AffectedPulls::Some,
                     problem: format!("_default would turn off insecure-registries for {registry}"),
                     excerpt,
                 };
@@ -60,7 +60,7 @@ impl HostsDir {
         }
         for (registry, folder) in &folders {
             if let Err(finding) = self.registry(context, plan, registry, folder) {
-                plan.manual.push((Scope::Some, finding));
+                plan.manual.push((AffectedPulls::Some, finding));
             }
         }
         if self.instead_of_default.is_some() {
@@ -102,16 +102,16 @@ impl HostsDir {
 
     fn registry(
         &self,
-        context: &Context<'_>,
+        context: &PlanInput<'_>,
         plan: &mut Plan,
         registry: &str,
         folder: &Path,
     ) -> Result<(), Finding> {
         let host = &context.host;
         let (scope, name) = if registry == DEFAULT_HOSTS {
-            (Scope::All, "all registries")
+            (AffectedPulls::All, "all registries")
         } else {
-            (Scope::Some, registry)
+            (AffectedPulls::Some, registry)
         };
         let is_hidden = folder.parent() != Some(&self.root);
         let path = self.root.join(file_name(folder)).join(HOSTS_FILE);
@@ -174,12 +174,12 @@ impl HostsDir {
     /// Returns what is wrong until `path` has been written.
     fn lack(
         &self,
-        context: &Context<'_>,
+        context: &PlanInput<'_>,
         registry: &str,
         folder: &Path,
         path: &Path,
-        scope: Scope,
-    ) -> (Scope, String) {
+        scope: AffectedPulls,
+    ) -> (AffectedPulls, String) {
         let mut on_disk = context.host.clone();
         on_disk.overlay.clear();
         let present = HostsFile::load(&on_disk, path.parent().unwrap_or(path));
@@ -187,7 +187,7 @@ impl HostsDir {
         if present.is_ok_and(|file| file.starts_with_node(context)) {
             let problem =
                 format!("the node's entry in {path} does not match the file's other settings");
-            return (Scope::Some, problem);
+            return (AffectedPulls::Some, problem);
         }
         let problem = if folder.parent() != Some(&self.root) {
             format!("_default hides the certificates and settings in {folder_name}")
@@ -208,7 +208,7 @@ impl HostsDir {
 fn describe(plan: &mut Plan, route: &Route, registry: &str, folder: &Path) {
     if let Some((mirrors, why)) = &route.unshared {
         plan.lacks(
-            Scope::Some,
+            AffectedPulls::Some,
             format!(
                 "images of {registry} are not shared if they come from {}, because in {} a mirror {why}",
                 mirrors.join(" or "),
@@ -250,7 +250,7 @@ fn generator(host: &Host, path: &Path) -> Option<&'static str> {
 
 /// Returns the step that is left for a file that `program` generates. Its settings cannot give the node a route.
 fn generated(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     plan: &mut Plan,
     file: &HostsFile,
     route: &Route,

@@ -11,12 +11,12 @@ use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
 use self::entry::Entry;
 pub(crate) use self::entry::{is_loopback, is_plain_http, is_registry, server_name};
 use self::node_table::{MIRROR_HEADER, NodeTable, REGISTRY_HEADER};
-pub(crate) use self::route::{Obstacle, Route};
+pub(crate) use self::route::{Route, UnservedReason};
 use crate::documents::{self, entries};
 use crate::engine::HOSTS_FILE;
 use crate::finding::Finding;
 use crate::host::Host;
-use crate::plan::Context;
+use crate::plan::PlanInput;
 
 /// The settings in one registry's folder.
 pub(crate) struct HostsFile {
@@ -76,7 +76,7 @@ impl HostsFile {
     }
 
     /// Whether the engine asks anybody but the node and the registry that an image names.
-    pub(crate) fn has_other_mirrors(&self, context: &Context<'_>) -> bool {
+    pub(crate) fn has_other_mirrors(&self, context: &PlanInput<'_>) -> bool {
         let mut all = self.mirrors().into_iter().chain([self.server()]);
         all.any(|entry| !entry.url.is_empty() && !context.is_node(entry.url))
     }
@@ -95,24 +95,24 @@ impl HostsFile {
     }
 
     /// Returns the node's entry, and how many come before it.
-    fn node(&self, context: &Context<'_>) -> Option<(usize, Entry<'_>)> {
+    fn node(&self, context: &PlanInput<'_>) -> Option<(usize, Entry<'_>)> {
         let mut all = self.mirrors().into_iter().enumerate();
         all.find(|(_, entry)| context.is_node(entry.url) && entry.can("pull"))
     }
 
     /// Whether the engine asks the node first.
-    pub(crate) fn starts_with_node(&self, context: &Context<'_>) -> bool {
+    pub(crate) fn starts_with_node(&self, context: &PlanInput<'_>) -> bool {
         matches!(self.node(context), Some((0, _)))
     }
 
     /// Whether the node's table is where and what `route` needs.
-    pub(crate) fn follows(&self, context: &Context<'_>, route: &Route) -> bool {
+    pub(crate) fn follows(&self, context: &PlanInput<'_>, route: &Route) -> bool {
         self.node(context).is_some_and(|(position, entry)| {
             position == route.position && NodeTable::read(entry) == self.table(context, route)
         })
     }
 
-    fn table(&self, context: &Context<'_>, route: &Route) -> NodeTable {
+    fn table(&self, context: &PlanInput<'_>, route: &Route) -> NodeTable {
         let present = self.node(context).map(|(_, entry)| NodeTable::read(entry));
         present
             .unwrap_or_else(|| NodeTable::new(context.url()))
@@ -120,7 +120,7 @@ impl HostsFile {
     }
 
     /// Returns the essential lines of the node's table.
-    pub(crate) fn excerpt(&self, context: &Context<'_>, route: &Route) -> String {
+    pub(crate) fn excerpt(&self, context: &PlanInput<'_>, route: &Route) -> String {
         self.table(context, route).excerpt()
     }
 
@@ -131,7 +131,7 @@ impl HostsFile {
     /// Returns the text with the node's table for `route`.
     pub(crate) fn with_node(
         mut self,
-        context: &Context<'_>,
+        context: &PlanInput<'_>,
         route: &Route,
     ) -> Result<String, Finding> {
         let table = self.table(context, route).text();

@@ -9,7 +9,7 @@ use crate::engine::{DOCKER_SETTINGS, Engine, Mode, drop_in, name};
 use crate::finding::Finding;
 use crate::host::Host;
 use crate::journal::Journal;
-use crate::plan::{Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::{containerd, docker, podman, proxy_mode, report, usage};
 
 /// The remedy for an engine whose files are right, but that lacks trust. It assumes the service's data folder.
@@ -47,7 +47,7 @@ pub struct EngineReport {
 }
 
 /// Lists the engines of the surveyed host, except those in `skipped`.
-pub fn engines(survey: &Survey, skipped: &[Engine]) -> Vec<EngineReport> {
+pub fn engines(survey: &HostInspector, skipped: &[Engine]) -> Vec<EngineReport> {
     let host = &survey.host;
     let mut reports = Vec::new();
     let is_wanted = |engine: &&Engine| match survey.hosts_dir {
@@ -61,7 +61,7 @@ pub fn engines(survey: &Survey, skipped: &[Engine]) -> Vec<EngineReport> {
             .map_or_else(|| survey.in_mode(engine, None), Ok);
         let plans = plans.unwrap_or_else(|refusal| {
             let mut plan = Plan::new(name(engine), Mode::Proxy);
-            plan.manual.push((Scope::All, refusal));
+            plan.manual.push((AffectedPulls::All, refusal));
             vec![plan]
         });
         let pulling = plans
@@ -81,7 +81,7 @@ fn only_serves_docker(host: &Host, engine: Engine, plan: &Plan) -> bool {
         && host.program("nerdctl").is_none()
 }
 
-fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
+fn summarize(survey: &HostInspector, engine: Engine, plan: Plan) -> EngineReport {
     let lacks_only_trust =
         plan.untrusted && survey.host.is_local() && plan.pending().next().is_none();
     let remedy = match survey.hosts_dir {
@@ -96,9 +96,9 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
     let findings = plan
         .pending()
         // The node itself knows whether it can read the layers.
-        .filter(|change| change.scope != Scope::Layers)
+        .filter(|change| change.scope != AffectedPulls::Layers)
         .map(|change| {
-            if plan.runs_with_proxy && change.scope == Scope::All {
+            if plan.runs_with_proxy && change.scope == AffectedPulls::All {
                 "it runs with the node as its proxy, but its files would not start it that way"
             } else {
                 change.problem.as_str()
@@ -107,7 +107,7 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
         .chain(plan.untrusted.then_some(report::UNTRUSTED))
         .map(|problem| Finding::new(problem, &remedy))
         .chain(plan.manual.iter().map(|(scope, step)| {
-            if lacks_only_trust && plan.runs_with_proxy && *scope == Scope::Reload {
+            if lacks_only_trust && plan.runs_with_proxy && *scope == AffectedPulls::Reload {
                 Finding::new(&step.problem, &remedy)
             } else {
                 step.clone()
@@ -118,7 +118,7 @@ fn summarize(survey: &Survey, engine: Engine, plan: Plan) -> EngineReport {
         engine,
         route: plan.reaches_node().then_some(plan.mode),
         runs_with_proxy: plan.runs_with_proxy,
-        has_exceptions: plan.misses(Scope::Some) || plan.misses(Scope::Reload),
+        has_exceptions: plan.misses(AffectedPulls::Some) || plan.misses(AffectedPulls::Reload),
         name: plan.name,
         only: plan.only,
         unused: usage::why_unused(&survey.host, engine).filter(|_| !is_set_up),
@@ -146,7 +146,7 @@ fn is_installed(host: &Host, engine: Engine) -> bool {
 
 /// The host to inspect, and its node.
 #[derive(Debug)]
-pub struct Survey {
+pub struct HostInspector {
     /// The host as it is on disk.
     pub host: Host,
     /// The address on which the node's proxy listens.
@@ -165,7 +165,7 @@ pub struct Survey {
     pub is_credential: fn(&str) -> bool,
 }
 
-impl Survey {
+impl HostInspector {
     /// Returns a plan for each installation of an engine. Without `mode`, one that covers all registries is kept.
     ///
     /// # Errors
@@ -186,14 +186,14 @@ impl Survey {
         [Mode::Proxy, Mode::Mirror]
             .into_iter()
             .filter_map(|mode| self.in_mode(engine, Some(mode)).ok())
-            .find(|plans| !plans.iter().any(|plan| plan.misses(Scope::All)))
+            .find(|plans| !plans.iter().any(|plan| plan.misses(AffectedPulls::All)))
     }
 
     fn in_mode(&self, engine: Engine, mode: Option<Mode>) -> Result<Vec<Plan>, Finding> {
         let (host, hosts_dir) = (&self.host, self.hosts_dir.as_deref());
         // Only root can read a journal. Other users see setup's changes as the administrator's.
         let journal = Journal::of_engine(host, engine, hosts_dir);
-        let context = Context {
+        let context = PlanInput {
             host: journal.map_or_else(|_| host.clone(), |journal| journal.original_host()),
             proxy: reachable(self.proxy),
             certificate: &self.certificate,

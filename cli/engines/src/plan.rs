@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use crate::engine::Mode;
 use crate::finding::Finding;
 use crate::host::Host;
-use crate::pull::Outcome;
+use crate::pull::PullOutcome;
 
 /// The input of every engine's planner.
-pub(crate) struct Context<'a> {
+pub(crate) struct PlanInput<'a> {
     /// The host without setup's earlier changes.
     pub(crate) host: Host,
     /// The address at which engines reach the node.
@@ -28,7 +28,7 @@ pub(crate) struct Context<'a> {
     pub(crate) is_credential: fn(&str) -> bool,
 }
 
-impl Context<'_> {
+impl PlanInput<'_> {
     /// Returns the node's URL.
     pub(crate) fn url(&self) -> String {
         format!("http://{}", self.proxy)
@@ -43,7 +43,7 @@ impl Context<'_> {
 
 /// Which pulls a problem keeps from the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum AffectedPulls {
     /// All pulls.
     All,
     /// All pulls bypass the node until a command makes the engine load its files, which are already correct.
@@ -59,7 +59,7 @@ pub(crate) enum Scope {
 pub(crate) struct Change {
     pub(crate) path: PathBuf,
     pub(crate) text: String,
-    pub(crate) scope: Scope,
+    pub(crate) scope: AffectedPulls,
     /// What is wrong without the change.
     pub(crate) problem: String,
     /// The essential lines. The whole text is never shown, because it may hold passwords.
@@ -88,10 +88,10 @@ pub struct Plan {
     /// Whether the running daemon sends HTTPS to the node, whatever its files say.
     pub(crate) runs_with_proxy: bool,
     /// The steps that are left to the administrator.
-    pub(crate) manual: Vec<(Scope, Finding)>,
+    pub(crate) manual: Vec<(AffectedPulls, Finding)>,
     pub(crate) notes: Vec<String>,
     /// Limits that may be intended, or lifted where setup cannot see it. `doctor` shows them as notes.
-    pub(crate) caveats: Vec<(Scope, String)>,
+    pub(crate) caveats: Vec<(AffectedPulls, String)>,
     /// What must hold of the engine for any pull to use the node, if its files do not show it.
     pub(crate) condition: Option<&'static str>,
     /// Whether a test pull has come through the node.
@@ -132,7 +132,7 @@ impl Plan {
     /// Adds a problem that the administrator must solve.
     pub(crate) fn lacks(
         &mut self,
-        scope: Scope,
+        scope: AffectedPulls,
         problem: impl Into<String>,
         remedy: impl Into<String>,
     ) {
@@ -144,7 +144,7 @@ impl Plan {
 
     /// Adds a problem that keeps all pulls from the node.
     pub fn block(&mut self, finding: &Finding) {
-        self.lacks(Scope::All, &finding.problem, &finding.remedy);
+        self.lacks(AffectedPulls::All, &finding.problem, &finding.remedy);
     }
 
     /// Returns the socket of the engine's CRI service, if this process can see it.
@@ -154,21 +154,22 @@ impl Plan {
     }
 
     /// Lets a test pull overrule what was inferred from the engine's files.
-    pub fn record_pull(&mut self, outcome: &Outcome) {
+    pub fn record_pull(&mut self, outcome: &PullOutcome) {
         match outcome {
-            Outcome::Pulled | Outcome::Left(_) => {
-                self.manual.retain(|(scope, _)| *scope == Scope::Some);
+            PullOutcome::Pulled | PullOutcome::Left(_) => {
+                self.manual
+                    .retain(|(scope, _)| *scope == AffectedPulls::Some);
                 self.condition = None;
                 self.is_tested = true;
             }
             // The error names the test image, which differs each time.
-            Outcome::Failed(_) if self.reaches_node() => self.lacks(
-                Scope::All,
+            PullOutcome::Failed(_) if self.reaches_node() => self.lacks(
+                AffectedPulls::All,
                 format!("a test pull by {} did not come through the node", self.name),
                 "make this folder the only one in config_path, and restart containerd",
             ),
-            Outcome::Failed(_) => {}
-            Outcome::Unavailable(error) => {
+            PullOutcome::Failed(_) => {}
+            PullOutcome::Unavailable(error) => {
                 self.notes.push(format!("no pull could be tested: {error}"));
             }
         }
@@ -180,7 +181,7 @@ impl Plan {
             "the running {} has older settings and needs a restart",
             self.name
         );
-        self.lacks(Scope::Reload, problem, command);
+        self.lacks(AffectedPulls::Reload, problem, command);
     }
 
     /// Records that the engine reads its settings only when it starts, and was not seen running.
@@ -193,7 +194,7 @@ impl Plan {
                 self.name
             )
         };
-        self.lacks(Scope::Reload, problem, command);
+        self.lacks(AffectedPulls::Reload, problem, command);
     }
 
     /// Returns the changes that are not made yet.
@@ -207,18 +208,18 @@ impl Plan {
     }
 
     /// Whether a change or manual step of this scope is left.
-    pub(crate) fn misses(&self, scope: Scope) -> bool {
+    pub(crate) fn misses(&self, scope: AffectedPulls) -> bool {
         self.pending().any(|change| change.scope == scope)
             || self.manual.iter().any(|(other, _)| *other == scope)
     }
 
     /// Whether no pull would use the node, even after a restart.
     pub fn is_blocked(&self) -> bool {
-        self.untrusted || self.misses(Scope::All)
+        self.untrusted || self.misses(AffectedPulls::All)
     }
 
     /// Whether pulls go through the node, possibly with exceptions.
     pub(crate) fn reaches_node(&self) -> bool {
-        !self.is_blocked() && !self.misses(Scope::Reload)
+        !self.is_blocked() && !self.misses(AffectedPulls::Reload)
     }
 }

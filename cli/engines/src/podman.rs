@@ -13,24 +13,24 @@ use self::settings::{ENV, SYSTEM, Settings};
 use crate::engine::{self, Engine, Mode};
 use crate::finding::Finding;
 use crate::host::{Host, file_name};
-use crate::plan::{Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::variables::Variables;
 use crate::{proxy_mode, registries_conf, trust};
 
 /// Plans for podman.
-pub(crate) fn plan(context: &Context<'_>) -> Result<Plan, Finding> {
+pub(crate) fn plan(context: &PlanInput<'_>) -> Result<Plan, Finding> {
     let host = &context.host;
     let mut plan = Plan::new("podman", Mode::Proxy);
     let settings = Settings::load(host, &SYSTEM.map(Path::new))?;
     let path = engine::drop_in(Engine::Podman);
     trust::check(context, &mut plan);
-    drop_in::plan(context, &mut plan, &settings, &path, Scope::All)?;
+    drop_in::plan(context, &mut plan, &settings, &path, AffectedPulls::All)?;
     // If a group of users has its own folder, a drop-in of the same name there replaces the drop-in for all users.
     for folders in user_groups(host) {
         let settings = Settings::load_with(host, &folders)?;
         let own = Path::new(SYSTEM[1]).join(&folders[folders.len() - 1]);
         let path = own.join(file_name(&path));
-        drop_in::plan(context, &mut plan, &settings, &path, Scope::Some)?;
+        drop_in::plan(context, &mut plan, &settings, &path, AffectedPulls::Some)?;
     }
     let wanted = proxy_mode::assignments(context, &Variables::default(), false);
     check_shells(context, &mut plan)?;
@@ -66,7 +66,7 @@ fn user_groups(host: &Host) -> Vec<Vec<PathBuf>> {
 }
 
 /// Reports the files that podman reads after all drop-ins of the system: users' own, and podman 5's for rootless use.
-fn check_later_files(context: &Context<'_>, plan: &mut Plan, wanted: &[String]) {
+fn check_later_files(context: &PlanInput<'_>, plan: &mut Plan, wanted: &[String]) {
     let host = &context.host;
     let folder = Path::new(SYSTEM[1]).join("containers.rootless.d");
     let mut rootless = vec![folder.with_extension("conf")];
@@ -87,7 +87,7 @@ fn check_later_files(context: &Context<'_>, plan: &mut Plan, wanted: &[String]) 
                 path.display()
             );
             let remedy = format!("add \"{}\" to that list", wanted[1]);
-            plan.lacks(Scope::Some, problem, remedy);
+            plan.lacks(AffectedPulls::Some, problem, remedy);
         }
         if let Some((path, item)) = own.get(&["containers", "http_proxy"])
             && item.as_bool() == Some(true)
@@ -96,7 +96,7 @@ fn check_later_files(context: &Context<'_>, plan: &mut Plan, wanted: &[String]) 
                 "{} gives containers a proxy that they cannot reach",
                 path.display()
             );
-            plan.lacks(Scope::Some, problem, "remove http_proxy there");
+            plan.lacks(AffectedPulls::Some, problem, "remove http_proxy there");
         }
     }
 }
@@ -113,7 +113,7 @@ fn check_prefix(host: &Host, plan: &mut Plan) {
         && own != host.locate(DROP_INS)
     {
         plan.lacks(
-            Scope::All,
+            AffectedPulls::All,
             "this podman has its own settings folder instead of /etc/containers",
             format!("ln -sT /{DROP_INS} {}", own.display()),
         );
@@ -121,7 +121,7 @@ fn check_prefix(host: &Host, plan: &mut Plan) {
 }
 
 /// Reports variables that users already have. `sudo` hides them, so their usual files are read too.
-fn check_shells(context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
+fn check_shells(context: &PlanInput<'_>, plan: &mut Plan) -> Result<(), Finding> {
     let host = &context.host;
     let script = |path: PathBuf| Variables::of_script(&host.text(&path), &path);
     let own =
@@ -138,17 +138,22 @@ fn check_shells(context: &Context<'_>, plan: &mut Plan) -> Result<(), Finding> {
         if !variables.0.contains_key("HTTPS_PROXY") {
             proxy_mode::check_upstream(context, &variables)?;
         }
-        check_shell(context, plan, &variables, Scope::All);
+        check_shell(context, plan, &variables, AffectedPulls::All);
     }
     for home in host.homes() {
         for file in [".profile", ".bash_profile", ".bashrc", ".zshenv", ".zshrc"] {
-            check_shell(context, plan, &script(home.join(file)), Scope::Some);
+            check_shell(context, plan, &script(home.join(file)), AffectedPulls::Some);
         }
     }
     Ok(())
 }
 
-fn check_shell(context: &Context<'_>, plan: &mut Plan, variables: &Variables, scope: Scope) {
+fn check_shell(
+    context: &PlanInput<'_>,
+    plan: &mut Plan,
+    variables: &Variables,
+    scope: AffectedPulls,
+) {
     if let Some(proxy) = variables
         .0
         .get("HTTPS_PROXY")

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use crate::engine::{Engine, MARK, Mode, drop_in};
 use crate::finding::Finding;
 use crate::host::Host;
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::process::{Process, flag};
 use crate::registries_conf;
 use crate::service::Service;
 use crate::trust::{self, Store};
-use crate::variables::{Setting, Variables};
+use crate::variables::{VariableValue, Variables};
 
 /// Hosts that always bypass the proxy.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -22,7 +22,7 @@ const CLUSTER: [&str; 7] = [
 ];
 
 /// Plans for CRI-O, which needs only its variables.
-pub(crate) fn crio(context: &Context<'_>) -> Result<Plan, Finding> {
+pub(crate) fn crio(context: &PlanInput<'_>) -> Result<Plan, Finding> {
     let mut plan = Plan::new("crio", Mode::Proxy);
     (plan.socket, plan.has_cri) = (Some("/run/crio/crio.sock".into()), true);
     let service = Service::load(&context.host, "crio");
@@ -35,7 +35,7 @@ pub(crate) fn crio(context: &Context<'_>) -> Result<Plan, Finding> {
 
 /// Plans the variables of a daemon, and its trust.
 pub(crate) fn configure(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     plan: &mut Plan,
     engine: Engine,
     service: &Service,
@@ -85,7 +85,11 @@ pub(crate) fn configure(
     let works = host.read_from_disk(&path)?.is_some_and(|text| {
         text.contains(&wanted[1]) && service.script.is_none() && files.len() == 1
     });
-    let scope = if works { Scope::Some } else { Scope::All };
+    let scope = if works {
+        AffectedPulls::Some
+    } else {
+        AffectedPulls::All
+    };
     for (path, excerpt) in files {
         let text = appended(&host.read(&path)?.unwrap_or_default(), &excerpt);
         plan.needs(
@@ -136,7 +140,7 @@ fn overriding_file(
 
 /// Returns the variables as `NAME=value`. The present exceptions stay.
 pub(crate) fn assignments(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     present: &Variables,
     has_pods: bool,
 ) -> [String; 3] {
@@ -167,19 +171,22 @@ pub(crate) fn assignments(
 }
 
 /// Whether these variables send HTTPS to the node.
-pub(crate) fn uses_node(context: &Context<'_>, variables: &Variables) -> bool {
+pub(crate) fn uses_node(context: &PlanInput<'_>, variables: &Variables) -> bool {
     variables
         .effective("HTTPS_PROXY")
         .is_some_and(|proxy| names_node(context, proxy))
 }
 
 /// Whether a proxy variable names the node. Its scheme is optional.
-pub(crate) fn names_node(context: &Context<'_>, proxy: &Setting) -> bool {
+pub(crate) fn names_node(context: &PlanInput<'_>, proxy: &VariableValue) -> bool {
     context.is_node(&proxy.value) || context.is_node(&format!("http://{}", proxy.value))
 }
 
 /// Fails if the engine needs another proxy to reach registries, and the node has none.
-pub(crate) fn check_upstream(context: &Context<'_>, variables: &Variables) -> Result<(), Finding> {
+pub(crate) fn check_upstream(
+    context: &PlanInput<'_>,
+    variables: &Variables,
+) -> Result<(), Finding> {
     let proxies = ["HTTPS_PROXY", "HTTP_PROXY"].map(|name| variables.effective(name));
     match proxies.into_iter().flatten().next() {
         Some(other)
@@ -204,7 +211,7 @@ fn is_from_setup(path: &Path) -> bool {
         .is_some_and(|stem| stem == "dfnode" || stem == "60-dfnode")
 }
 
-fn node_has_upstream(context: &Context<'_>) -> bool {
+fn node_has_upstream(context: &PlanInput<'_>) -> bool {
     let has_upstream = |node: Process| {
         let variables = node.variables(&context.host).unwrap_or_default();
         let proxies =
@@ -236,7 +243,7 @@ pub(crate) fn check_exceptions(plan: &mut Plan, variables: &Variables) {
         .filter(|_| !entries.is_empty())
     {
         plan.lacks(
-            if entries.contains(&"*") { Scope::All } else { Scope::Some },
+            if entries.contains(&"*") { AffectedPulls::All } else { AffectedPulls::Some },
             format!("NO_PROXY in {} lets pulls from {} bypass the node", list.source.display(), entries.join(", ")),
             "remove registries from that list, then run setup again; the node has its own list, --upstream-direct",
         );
@@ -245,7 +252,7 @@ pub(crate) fn check_exceptions(plan: &mut Plan, variables: &Variables) {
 
 /// Reports a daemon that has not loaded its variables or trust. `loaded` is the daemon's own answer, if there is one.
 pub(crate) fn check_running(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     plan: &mut Plan,
     service: &Service,
     process: Option<&Process>,
@@ -284,18 +291,18 @@ pub(crate) fn check_running(
         return;
     };
     let problem = format!("the running {} needs a restart {why}", plan.name);
-    plan.lacks(Scope::Reload, problem, service.restart());
+    plan.lacks(AffectedPulls::Reload, problem, service.restart());
 }
 
 /// Reports proxy variables that get in the way of a mirror.
 pub(crate) fn check_beside_mirror(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     plan: &mut Plan,
     service: &Service,
     process: Option<&Process>,
 ) {
     if let Err(finding) = check_upstream(context, &service.variables) {
-        plan.manual.push((Scope::Some, finding));
+        plan.manual.push((AffectedPulls::Some, finding));
     }
     let running = process.and_then(|process| process.variables(&context.host));
     if running.is_some_and(|running| uses_node(context, &running))

@@ -31,7 +31,7 @@ pub enum Puller {
 
 /// The result of a test pull.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum PullOutcome {
     /// The image was pulled and removed.
     Pulled,
     /// The image was pulled, but not removed.
@@ -51,16 +51,16 @@ enum Step {
 
 impl Puller {
     /// Pulls `image` and removes it.
-    pub async fn test(&self, image: &str) -> Outcome {
+    pub async fn test(&self, image: &str) -> PullOutcome {
         if let Err(error) = self.step(Step::Look, image).await {
-            return Outcome::Unavailable(error);
+            return PullOutcome::Unavailable(error);
         }
         let pulled = self.step(Step::Pull, image).await;
         // A pull that has failed may have registered the image all the same.
         match (pulled, self.step(Step::Remove, image).await) {
-            (Ok(()), Ok(())) => Outcome::Pulled,
-            (Ok(()), Err(error)) => Outcome::Left(error),
-            (Err(error), _) => Outcome::Failed(error),
+            (Ok(()), Ok(())) => PullOutcome::Pulled,
+            (Ok(()), Err(error)) => PullOutcome::Left(error),
+            (Err(error), _) => PullOutcome::Failed(error),
         }
     }
 

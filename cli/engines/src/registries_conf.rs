@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 use crate::host::Host;
 use crate::hosts_file::is_loopback;
-use crate::plan::{Plan, Scope};
+use crate::plan::{AffectedPulls, Plan};
 
 const FILE: &str = "/etc/containers/registries.conf";
 
@@ -33,7 +33,7 @@ pub(crate) fn check(host: &Host, plan: &mut Plan) {
     for (path, names) in by_prefix.values() {
         for name in names.iter().filter(|name| !is_loopback(name)) {
             plan.lacks(
-                Scope::Some,
+                AffectedPulls::Some,
                 format!(
                     "{} is insecure in {}, and the node shares nothing from a registry whose certificate it cannot verify",
                     name.escape_debug(),

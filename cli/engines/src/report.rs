@@ -1,7 +1,7 @@
 //! Describes a plan to the administrator.
 
 use crate::engine::Mode;
-use crate::plan::{Plan, Scope};
+use crate::plan::{AffectedPulls, Plan};
 
 /// The problem of a plan that lacks trust.
 pub(crate) const UNTRUSTED: &str = "this host does not trust any certificate authority of the node";
@@ -55,10 +55,13 @@ fn verdict(plan: &Plan) -> String {
     let name = &plan.name;
     let condition = plan.condition.map(|what| format!(" if {what}"));
     let condition = condition.unwrap_or_default();
-    let may_bypass = plan.caveats.iter().any(|(scope, _)| *scope == Scope::Some);
+    let may_bypass = plan
+        .caveats
+        .iter()
+        .any(|(scope, _)| *scope == AffectedPulls::Some);
     if !plan.reaches_node() {
         format!("Not finished: {name} needs the steps above to pull through dfnode.")
-    } else if plan.only.is_some() || plan.misses(Scope::Some) || may_bypass {
+    } else if plan.only.is_some() || plan.misses(AffectedPulls::Some) || may_bypass {
         format!("Partly set up: {name} pulls through dfnode{condition}, except as listed above.")
     } else {
         format!("Done: {name} pulls through dfnode{condition}.")

@@ -11,7 +11,7 @@ use clap::ValueEnum as _;
 use crate::engine::{Engine, drop_in};
 use crate::host::Host;
 use crate::journal::Journal;
-use crate::plan::{Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Plan, PlanInput};
 
 /// The stores of SUSE, Debian, Red Hat and Arch, each with the command that applies a change.
 const STORES: [(&str, &str); 4] = [
@@ -134,7 +134,7 @@ pub fn is_trusted(host: &Host, pem: &str) -> bool {
 }
 
 /// Adds missing trust to a plan.
-pub(crate) fn check(context: &Context<'_>, plan: &mut Plan) {
+pub(crate) fn check(context: &PlanInput<'_>, plan: &mut Plan) {
     let host = &context.host;
     let store = Store::of(host);
     let installed = host.text(&store.path);
@@ -147,7 +147,7 @@ pub(crate) fn check(context: &Context<'_>, plan: &mut Plan) {
     }
     match store.update {
         Some(update) if !host.is_local() && !pem.is_empty() && pem == installed => plan.lacks(
-            Scope::Reload,
+            AffectedPulls::Reload,
             format!("the host has not loaded {}", store.path.display()),
             format!("run on the host: {update}"),
         ),

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 /// A variable's value and where it is set.
 #[derive(Clone, Debug)]
-pub(crate) struct Setting {
+pub(crate) struct VariableValue {
     pub(crate) value: String,
     pub(crate) source: PathBuf,
 }
 
 /// Variables by name.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Variables(pub(crate) BTreeMap<String, Setting>);
+pub(crate) struct Variables(pub(crate) BTreeMap<String, VariableValue>);
 
 impl Variables {
     /// Parses words of the form `NAME=value`, and ignores others.
@@ -44,7 +44,7 @@ impl Variables {
 
     /// Sets one variable.
     pub(crate) fn set(&mut self, name: &str, value: &str, source: &Path) {
-        let setting = Setting {
+        let setting = VariableValue {
             value: value.trim().to_owned(),
             source: source.to_owned(),
         };
@@ -57,7 +57,7 @@ impl Variables {
     }
 
     /// Returns a proxy variable as Go programs read it: in upper case, or in lower case if that is empty.
-    pub(crate) fn effective(&self, name: &str) -> Option<&Setting> {
+    pub(crate) fn effective(&self, name: &str) -> Option<&VariableValue> {
         let settings = [self.0.get(name), self.0.get(&name.to_lowercase())];
         settings
             .into_iter()

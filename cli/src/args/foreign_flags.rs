@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use dfnode_base::redact;
 
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::print;
 
 /// Flags, and the advice for them.
@@ -55,7 +55,7 @@ const HABITS: &[(&str, &str)] = &[
 const SWITCHES: &str = "OJcLkfsS#vrZNg46Iqn";
 
 /// Replaces the parser's `error` for the command line `words` with advice. Without any, exits as the parser does.
-pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
+pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> ExitError {
     let words: Vec<_> = words
         .iter()
         .skip(1)
@@ -65,7 +65,7 @@ pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
     if error.kind() == ErrorKind::UnknownArgument && is_get {
         let lines = advice(&words);
         if !lines.is_empty() {
-            return Failure::usage(lines.join("\ndfnode: "));
+            return ExitError::usage(lines.join("\ndfnode: "));
         }
         // The parser would suggest passing the flag as the URL.
         error.remove(ContextKind::Suggested);
@@ -73,12 +73,12 @@ pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
     // The parser would quote the value as a further argument.
     let is_split = |pair: &[&str]| ["-H", "--header"].contains(&pair[0]) && pair[1].ends_with(':');
     if error.kind() == ErrorKind::ValueValidation && words.windows(2).any(is_split) {
-        return Failure::usage(
+        return ExitError::usage(
             "an argument is invalid; put each header in quotes, as in -H 'NAME: VALUE'",
         );
     }
     if is_get && let Some(word) = word_after_url(&error, &words) {
-        return Failure::usage(if word.contains('*') {
+        return ExitError::usage(if word.contains('*') {
             format!("`{word}` is not a URL; each pattern needs its own --include or --exclude")
         } else {
             format!(
@@ -88,7 +88,7 @@ pub(crate) fn explain(mut error: clap::Error, words: &[OsString]) -> Failure {
     }
     let first = words.iter().find(|word| !word.starts_with('-'));
     if error.use_stderr() && first.is_some_and(|word| word.contains("://")) {
-        return Failure::usage("to download a file, write `dfnode get URL`");
+        return ExitError::usage("to download a file, write `dfnode get URL`");
     }
     // The parser quotes invalid values, and its help shows those of variables.
     let text = error.render().to_string();

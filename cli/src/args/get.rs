@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 use dfnode_credentials::Options;
-use dfnode_daemon::settings::{Endpoint, GetOptions};
+use dfnode_daemon::settings::{GetOptions, JoinAddress};
 use dfnode_node::get::Auth;
 use dfnode_node::source::known_schemes;
 use glob::Pattern;
@@ -215,7 +215,7 @@ pub(crate) struct EmbeddedArgs {
 
     /// If no node runs on this host: join the cluster through this member [default: under `srun`, its first host]
     #[arg(long, value_name = "HOST[:PORT]", action = ArgAction::Append)]
-    pub(crate) join: Vec<Endpoint>,
+    pub(crate) join: Vec<JoinAddress>,
 
     /// If no node runs on this host: the cluster key file [default: the same as for `dfnode run`]
     #[arg(long, value_name = "FILE")]

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::Args;
 use dfnode_cluster::shares::{KEPT_VERSIONS, MAX_REPLICAS};
 use dfnode_content::image::ImageName;
-use dfnode_daemon::settings::Span;
+use dfnode_daemon::settings::DurationValue;
 use dfnode_source::image_names::IMAGE_REGISTRY;
-use dfnode_source::share::{Label, Name, Target};
+use dfnode_source::share::{Name, Target, VersionLabel};
 use glob::Pattern;
 
 use super::SteerArgs;
@@ -34,7 +34,7 @@ pub(crate) struct ShareArgs {
 
     /// Make `dfnode://NAME@LABEL` mean this version, such as `step-1200`, for as long as the name keeps it
     #[arg(long, value_name = "LABEL", requires = "name")]
-    pub(crate) label: Option<Label>,
+    pub(crate) label: Option<VersionLabel>,
 
     /// A secret file with which you can go on publishing under the name from any host; it is created if it is missing
     #[arg(long, value_name = "FILE", requires = "name")]
@@ -50,7 +50,7 @@ pub(crate) struct ShareArgs {
 
     /// How long the share lasts [default: 7d, or for an image as long as `share-limit` allows]
     #[arg(long, value_name = "DURATION")]
-    pub(crate) ttl: Option<Span>,
+    pub(crate) ttl: Option<DurationValue>,
 
     /// Wait until the other hosts have written the replicas to disk
     #[arg(long)]

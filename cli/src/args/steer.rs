@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use dfnode_cluster::Label;
-use dfnode_daemon::settings::Span;
+use dfnode_daemon::settings::DurationValue;
 use dfnode_source::share::Name;
 use glob::Pattern;
 
@@ -118,7 +118,7 @@ pub(crate) struct PinArgs {
 
     /// While a hub is down, give its gated and private files to the tokens that it has accepted within this time, such as `7d`
     #[arg(long, value_name = "DURATION", help_heading = "Outages")]
-    pub(crate) keep_access: Option<Span>,
+    pub(crate) keep_access: Option<DurationValue>,
 }
 
 /// What all these commands take.
@@ -290,7 +290,7 @@ pub(crate) enum AccessCommand {
 
         /// End the role after this time, such as `90d` [default: never]
         #[arg(long, value_name = "TIME")]
-        expires: Option<Span>,
+        expires: Option<DurationValue>,
 
         #[command(flatten)]
         common: SteerArgs,

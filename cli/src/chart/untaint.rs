@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::lists::{MAX_REPLY_BYTES, REQUEST_TIMEOUT, SILENT, items, metadata, page};
-use super::watch::Position;
+use super::watch::ResourceVersion;
 use crate::args::UntaintArgs;
 use crate::signals;
 
@@ -44,7 +44,7 @@ struct TaintedHost {
     patch: Value,
 }
 
-struct Remover<'a> {
+struct TaintRemover<'a> {
     api: &'a Api,
     args: &'a UntaintArgs,
     hosts: Mutex<BTreeMap<String, TaintedHost>>,
@@ -52,7 +52,7 @@ struct Remover<'a> {
 
 /// Works until a signal comes.
 pub(super) async fn run(api: &Api, args: &UntaintArgs) {
-    let remover = Remover {
+    let remover = TaintRemover {
         api,
         args,
         hosts: Mutex::default(),
@@ -65,9 +65,9 @@ pub(super) async fn run(api: &Api, args: &UntaintArgs) {
     }
 }
 
-impl Remover<'_> {
+impl TaintRemover<'_> {
     async fn keep_watching(&self) {
-        let mut position = Position::default();
+        let mut position = ResourceVersion::default();
         loop {
             let ended = timeout(WATCH_TIME + REQUEST_TIMEOUT, self.watch(&mut position)).await;
             if let Err(error) | Ok(Err(error)) = ended.context(SILENT) {
@@ -78,11 +78,11 @@ impl Remover<'_> {
     }
 
     /// A watch has one event on each line.
-    async fn watch(&self, position: &mut Position) -> anyhow::Result<()> {
+    async fn watch(&self, position: &mut ResourceVersion) -> anyhow::Result<()> {
         let path = format!("nodes?{}", position.query(WATCH_TIME.as_secs()));
         let opened = self.api.open(&path, JSON).await;
         // The version may be what the API refuses.
-        let mut body = opened.inspect_err(|_| *position = Position::default())?;
+        let mut body = opened.inspect_err(|_| *position = ResourceVersion::default())?;
         let mut line = Vec::new();
         while let Some(frame) = body.frame().await {
             let bytes = frame?.into_data().unwrap_or_default();

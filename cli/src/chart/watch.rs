@@ -7,9 +7,9 @@ use super::lists::metadata;
 
 /// The version after which the next watch begins. Without one, it begins with an `ADDED` event for every object.
 #[derive(Debug, Default)]
-pub(super) struct Position(Option<String>);
+pub(super) struct ResourceVersion(Option<String>);
 
-impl Position {
+impl ResourceVersion {
     /// The query for a watch that lasts `seconds`. Bookmarks keep the version recent while nothing changes. The API takes
     /// a replay with bookmarks for a streamed list, which it refuses if its etcd is old.
     pub(super) fn query(&self, seconds: u64) -> String {
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn a_watch_resumes_only_after_a_whole_replay() {
-        let mut position = Position::default();
+        let mut position = ResourceVersion::default();
         for (kind, version, is_object, next) in [
             ("ADDED", "7", true, "0"),
             ("ADDED", "3", true, "0"),

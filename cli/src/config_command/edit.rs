@@ -13,28 +13,28 @@ use tempfile::NamedTempFile;
 use crate::args::SettingArgs;
 use crate::config::edit::edit;
 use crate::config::{DEFAULT_PATH, absolute};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{print, text_file};
 
-pub(crate) fn set(args: &SettingArgs) -> Result<Exit, Failure> {
+pub(crate) fn set(args: &SettingArgs) -> Result<Exit, ExitError> {
     let mut changes = Vec::new();
     for setting in &args.settings {
         let Some((key, value)) = setting.split_once('=') else {
-            return Err(Failure::usage("write KEY=VALUE, such as join=peer-a"));
+            return Err(ExitError::usage("write KEY=VALUE, such as join=peer-a"));
         };
         changes.push((key.trim(), Some(value.trim())));
     }
     change(args, &changes)
 }
 
-pub(crate) fn unset(args: &SettingArgs) -> Result<Exit, Failure> {
+pub(crate) fn unset(args: &SettingArgs) -> Result<Exit, ExitError> {
     let changes: Vec<_> = args.settings.iter().map(|key| (key.trim(), None)).collect();
     change(args, &changes)
 }
 
-fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, Failure> {
+fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, ExitError> {
     if args.common.data_dir.data.is_some() && args.config.is_none() {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "add --cluster to change that node's cluster, or name its file with --config",
         ));
     }
@@ -55,7 +55,7 @@ fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, 
         absolute(&named)
     };
     let Some(parent) = path.parent().filter(|_| path.is_file() || !path.exists()) else {
-        return Err(Failure::usage(format!("{name} is not a regular file")));
+        return Err(ExitError::usage(format!("{name} is not a regular file")));
     };
     if !parent.exists() {
         folder::make_trusted(parent, 0o755).map_err(failed)?;
@@ -64,7 +64,7 @@ fn change(args: &SettingArgs, changes: &[(&str, Option<&str>)]) -> Result<Exit, 
     let _turn = File::open(parent).and_then(|it| it.lock().map(|()| it));
     let text = path.exists().then(|| text_file::read(&path)).transpose()?;
     let text = text.unwrap_or_default();
-    let edited = edit(&named, &text, changes).map_err(Failure::usage)?;
+    let edited = edit(&named, &text, changes).map_err(ExitError::usage)?;
     let is_changed = edited.text != text;
     let has_login = changes
         .iter()

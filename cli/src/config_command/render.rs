@@ -7,14 +7,14 @@ use dfnode_base::redact;
 use dfnode_daemon::settings::{NodeArgs, keys};
 use toml::{Table, Value};
 
-use crate::config::{Choice, Origin, Settings, Upstream, table_of, without_login};
-use crate::exit::Failure;
+use crate::config::{SchemeProxy, SettingOrigin, Settings, Upstream, table_of, without_login};
+use crate::exit::ExitError;
 
 /// Values are padded to this width to align the origins.
 const VALUE_WIDTH: usize = 44;
 
 /// Renders the resolved settings. The cluster key and the logins in URLs are never shown.
-pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String, Failure> {
+pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String, ExitError> {
     let mut values = table_of(&without_secrets(settings.values.clone()))?;
     for (key, url) in [
         ("upstream-proxy", &settings.values.upstream_proxy),
@@ -33,7 +33,7 @@ pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String,
         match values.get(&key).map(|value| (value, settings.origin(&key))) {
             Some((value, origin)) => line(&mut text, &key, value, origin),
             None => match defaults.get(&key) {
-                Some(value) => line(&mut text, &key, value, &Origin::Default),
+                Some(value) => line(&mut text, &key, value, &SettingOrigin::Default),
                 None => {
                     let _ = writeln!(text, "# {key} is not set");
                 }
@@ -71,12 +71,12 @@ fn upstream(text: &mut String, upstream: &Upstream) {
     for (scheme, choice) in [("http", &upstream.http), ("https", &upstream.https)] {
         let route = match choice {
             None => "direct".to_owned(),
-            Some(Choice {
+            Some(SchemeProxy {
                 origin,
                 is_own: true,
                 ..
             }) => format!("direct ({origin} names dfnode's own proxy)"),
-            Some(Choice { url, origin, .. }) => {
+            Some(SchemeProxy { url, origin, .. }) => {
                 format!("through {} ({origin})", without_login(url))
             }
         };
@@ -92,14 +92,14 @@ fn upstream(text: &mut String, upstream: &Upstream) {
     }
 }
 
-fn part(text: &mut String, values: &Table, origin: &Origin) {
+fn part(text: &mut String, values: &Table, origin: &SettingOrigin) {
     text.push_str("\n[get]\n");
     for (key, value) in values {
         line(text, key, value, origin);
     }
 }
 
-fn line(text: &mut String, key: &str, value: &Value, origin: &Origin) {
+fn line(text: &mut String, key: &str, value: &Value, origin: &SettingOrigin) {
     let setting = format!("{key} = {value}");
     let _ = writeln!(text, "{setting:VALUE_WIDTH$} # {origin}");
 }

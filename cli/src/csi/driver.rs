@@ -19,7 +19,7 @@ use super::messages::{
     GetPluginInfoResponse, NodeGetInfoResponse, NodePublishVolumeRequest,
     NodeUnpublishVolumeRequest, PluginInfo, RegistrationStatus,
 };
-use super::mounts::{self, State};
+use super::mounts::{self, MountState};
 use super::request;
 use crate::args::CsiArgs;
 use crate::client;
@@ -140,7 +140,7 @@ impl Driver {
         let claim = self.claim(call.target_path.as_ref())?;
         let path = &claim.path;
         // A restarted kubelet asks again for the volumes of running pods.
-        if mounts::state(path).map_err(failed("open", path))? == State::Mounted {
+        if mounts::state(path).map_err(failed("open", path))? == MountState::Mounted {
             return Ok(());
         }
         let request = request::read(&self.args, call, path).await?;
@@ -205,11 +205,11 @@ impl Driver {
                 };
                 let since = earlier.get(&path).copied().unwrap_or_else(Instant::now);
                 match mounts::state(&path) {
-                    Ok(State::Mounted) | Err(_) => {}
-                    Ok(State::Unmounted) if since.elapsed() < UNMOUNTED_GRACE => {
+                    Ok(MountState::Mounted) | Err(_) => {}
+                    Ok(MountState::Unmounted) if since.elapsed() < UNMOUNTED_GRACE => {
                         unmounted.insert(path, since);
                     }
-                    Ok(State::Unmounted | State::Absent) => {
+                    Ok(MountState::Unmounted | MountState::Absent) => {
                         if let Err(Status(_, why)) = self.remove(claim).await {
                             warn!(why, "cannot remove a volume that is no longer mounted");
                         }

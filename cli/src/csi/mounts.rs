@@ -10,23 +10,23 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 
 /// What is at a mount point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum MountState {
     Absent,
     Unmounted,
     Mounted,
 }
 
-pub(super) fn state(mount_point: &Path) -> io::Result<State> {
+pub(super) fn state(mount_point: &Path) -> io::Result<MountState> {
     let folder = match open(CWD, mount_point) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(State::Absent),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(MountState::Absent),
         opened => opened?,
     };
     // Every overlay has a device number of its own.
     let device = |folder: &OwnedFd| rustix::fs::fstat(folder).map(|it| it.st_dev);
     Ok(if device(&folder)? == device(&open(&folder, "..")?)? {
-        State::Unmounted
+        MountState::Unmounted
     } else {
-        State::Mounted
+        MountState::Mounted
     })
 }
 
@@ -53,9 +53,9 @@ pub(super) fn remove(mount_point: &Path) -> io::Result<()> {
     let flags = MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW;
     loop {
         match state(mount_point)? {
-            State::Absent => return Ok(()),
-            State::Unmounted => return fs::remove_dir(mount_point),
-            State::Mounted => umount2(mount_point, flags)?,
+            MountState::Absent => return Ok(()),
+            MountState::Unmounted => return fs::remove_dir(mount_point),
+            MountState::Mounted => umount2(mount_point, flags)?,
         }
     }
 }

@@ -23,7 +23,7 @@ use url::Url;
 use crate::args::{DataDirArgs, KeyArg};
 use crate::client::DaemonClient;
 use crate::data_dir::DataDir;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// The hosts' names and labels. The first serves the console.
 const HOSTS: [(&str, &str); 6] = [
@@ -66,7 +66,7 @@ pub(super) struct Node {
 
 impl Nodes {
     /// Prepares a cluster in `folder`, with a new key.
-    pub(super) fn new(folder: &Path) -> Result<Self, Failure> {
+    pub(super) fn new(folder: &Path) -> Result<Self, ExitError> {
         let configuration = folder.join("dfnode.toml");
         fs::write(&configuration, CONFIGURATION)?;
         Ok(Self {
@@ -82,7 +82,7 @@ impl Nodes {
     }
 
     /// Starts the nodes and waits until they know each other. Returns the console's address.
-    pub(super) async fn start(&mut self) -> Result<SocketAddr, Failure> {
+    pub(super) async fn start(&mut self) -> Result<SocketAddr, ExitError> {
         self.spawn(HOSTS[0], &["--status", "127.0.0.1:0"])?;
         let first = self.all[0].wait_for_peers(0).await?;
         let addresses = first.listen.zip(first.status);
@@ -96,7 +96,11 @@ impl Nodes {
         Ok(console)
     }
 
-    fn spawn(&mut self, (name, label): (&'static str, &str), args: &[&str]) -> Result<(), Failure> {
+    fn spawn(
+        &mut self,
+        (name, label): (&'static str, &str),
+        args: &[&str],
+    ) -> Result<(), ExitError> {
         let data = self.folder.join(name);
         let log = data.with_extension("log");
         let mut command = Command::new(env::current_exe()?);
@@ -117,7 +121,7 @@ impl Nodes {
     }
 
     /// Makes an operator's token.
-    pub(super) async fn grant_token(&self) -> Result<String, Failure> {
+    pub(super) async fn grant_token(&self) -> Result<String, ExitError> {
         let data = Some(self.all[0].data_dir.folder().to_owned());
         let steer =
             DaemonClient::new(&DataDirArgs { data }, &KeyArg { access_key: None }, false).await?;
@@ -141,7 +145,7 @@ impl Nodes {
 }
 
 impl Node {
-    async fn wait_for_peers(&mut self, peers: usize) -> Result<Status, Failure> {
+    async fn wait_for_peers(&mut self, peers: usize) -> Result<Status, ExitError> {
         for _ in 0..MAX_POLLS {
             if let Ok(mut client) = Client::connect(&self.data_dir.socket()).await
                 && let Ok(status) = client.status().await
@@ -181,7 +185,7 @@ impl Node {
 }
 
 /// Replaces this process with `dfnode run ARGS`, which the kernel ends with the demo, even after a `kill -9`.
-pub(crate) fn become_node(args: &[OsString]) -> Result<Exit, Failure> {
+pub(crate) fn become_node(args: &[OsString]) -> Result<Exit, ExitError> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
     let mut command = process::Command::new(env::current_exe()?);
     Err(command.arg("run").args(args).exec().into())

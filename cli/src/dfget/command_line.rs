@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::str::FromStr;
 
 use super::flags::{self, FROM_ENVIRONMENT, Flag, FlagEffect};
-use crate::exit::Failure;
+use crate::exit::ExitError;
 
 /// The flags in order, and the other words.
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) fn assignment(flag: &str, value: impl AsRef<OsStr>) -> OsString {
 }
 
 impl CommandLine {
-    pub(super) fn parse(mut words: VecDeque<OsString>) -> Result<Self, Failure> {
+    pub(super) fn parse(mut words: VecDeque<OsString>) -> Result<Self, ExitError> {
         let mut line = Self::default();
         while let Some(word) = words.pop_front() {
             let bytes = word.as_bytes();
@@ -63,9 +63,9 @@ impl CommandLine {
         &mut self,
         (name, rest): (&[u8], &[u8]),
         words: &mut VecDeque<OsString>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let spelling = String::from_utf8_lossy(name).into_owned();
-        let wrong = |what: &str| Failure::usage(format!("{spelling} {what}"));
+        let wrong = |what: &str| ExitError::usage(format!("{spelling} {what}"));
         let assigned = rest.strip_prefix(b"=");
         let attached =
             (!rest.is_empty()).then(|| OsStr::from_bytes(assigned.unwrap_or(rest)).to_owned());
@@ -124,9 +124,9 @@ impl CommandLine {
     pub(super) fn parsed<T: FromStr<Err: Display>>(
         &self,
         name: &'static str,
-    ) -> Result<Vec<T>, Failure> {
+    ) -> Result<Vec<T>, ExitError> {
         let values: Result<_, _> = self.all(name).map(T::from_str).collect();
-        values.map_err(|error| Failure::usage(format!("invalid value for {name}: {error}")))
+        values.map_err(|error| ExitError::usage(format!("invalid value for {name}: {error}")))
     }
 
     pub(super) fn last(&self, name: &'static str) -> Option<&str> {

@@ -7,7 +7,7 @@ use url::form_urlencoded::Serializer;
 use super::command_line::CommandLine;
 use super::flags::FLAGS;
 use crate::args::StoreArgs;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 
 /// The beginnings of those flags, and the schemes that each is for.
 const KINDS: [(&str, &[&str]); 4] = [
@@ -18,7 +18,7 @@ const KINDS: [(&str, &[&str]); 4] = [
 ];
 
 /// Translates the flags that are for the scheme of `url`.
-pub(super) fn arguments(line: &CommandLine, url: &Url) -> Result<StoreArgs, Failure> {
+pub(super) fn arguments(line: &CommandLine, url: &Url) -> Result<StoreArgs, ExitError> {
     let get = |flags: &[&'static str]| {
         let mut own = flags.iter().filter(|flag| is_for(flag, url) == Some(true));
         own.find_map(|flag| line.last(flag)).map(str::to_owned)
@@ -35,7 +35,7 @@ pub(super) fn arguments(line: &CommandLine, url: &Url) -> Result<StoreArgs, Fail
         }),
         (None, None) => None,
         _ => {
-            return Err(Failure::usage(
+            return Err(ExitError::usage(
                 "give both --storage-access-key-id and --storage-access-key-secret",
             ));
         }

@@ -10,7 +10,7 @@ fn words(text: &str) -> Vec<OsString> {
     text.split(' ').map(OsString::from).collect()
 }
 
-fn translated(text: &str) -> Result<(GetArgs, Vec<String>), Failure> {
+fn translated(text: &str) -> Result<(GetArgs, Vec<String>), ExitError> {
     let line = CommandLine::parse(words(text).into())?;
     let (args, _) = translate::arguments(&line)?;
     let notes = translate::notes(&line, &args);

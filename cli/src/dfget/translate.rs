@@ -5,13 +5,13 @@ use std::num::NonZeroU8;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
 use dfnode_content::Selection;
-use dfnode_daemon::settings::{Span, bits_warning};
+use dfnode_daemon::settings::{DurationValue, bits_warning};
 use dfnode_node::limits::ByteSize;
 
 use super::command_line::{CommandLine, assignment};
 use super::stores;
 use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::get::folder::batch::{DfgetOptions, is_batch};
 use crate::value_parsers::source_url;
 
@@ -26,7 +26,7 @@ const FOLDER_FLAGS: [&str; 6] = [
 ];
 
 /// Builds the arguments with the parser of `dfnode get`, so that its checks and variables apply.
-pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failure> {
+pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), ExitError> {
     let mut words = vec!["dfnode".into(), "get".into(), url(line)?.into()];
     words.extend(unchanged(line));
     words.extend(content(line));
@@ -39,7 +39,7 @@ pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failur
     let matches = matches.map_err(|error| {
         let text = error.to_string();
         let first = text.split("\n\n").next().unwrap_or_default();
-        Failure::usage(first.trim_start_matches("error: "))
+        ExitError::usage(first.trim_start_matches("error: "))
     })?;
     let mut args = GetArgs::from_arg_matches(leaf(&matches))?;
     args.store = stores::arguments(line, &args.urls[0])?;
@@ -52,7 +52,7 @@ pub(super) fn arguments(line: &CommandLine) -> Result<(GetArgs, LogArgs), Failur
 }
 
 /// The flags that concern a folder's files.
-pub(super) fn dfget(line: &CommandLine) -> Result<DfgetOptions, Failure> {
+pub(super) fn dfget(line: &CommandLine) -> Result<DfgetOptions, ExitError> {
     Ok(DfgetOptions {
         selection: Selection {
             levels: line.parsed("--level")?.pop().filter(|levels| *levels > 0),
@@ -99,14 +99,14 @@ pub(super) fn notes(line: &CommandLine, args: &GetArgs) -> Vec<String> {
     notes
 }
 
-fn url(line: &CommandLine) -> Result<&str, Failure> {
+fn url(line: &CommandLine) -> Result<&str, ExitError> {
     let text = match (line.last("--url"), &line.operands[..]) {
         (Some(url), []) => Some(url),
         (None, [url]) => url.to_str(),
         _ => None,
     };
-    let text = text.ok_or_else(|| Failure::usage("give one URL, as in `dfget URL -O FILE`"))?;
-    source_url(text).map_err(|error| Failure::usage(error.to_string()))?;
+    let text = text.ok_or_else(|| ExitError::usage("give one URL, as in `dfget URL -O FILE`"))?;
+    source_url(text).map_err(|error| ExitError::usage(error.to_string()))?;
     Ok(text)
 }
 
@@ -157,24 +157,27 @@ fn content(line: &CommandLine) -> Vec<OsString> {
 }
 
 /// The flags that say how the content is transferred.
-fn transfer(line: &CommandLine) -> Result<Vec<OsString>, Failure> {
+fn transfer(line: &CommandLine) -> Result<Vec<OsString>, ExitError> {
     let mut words = Vec::new();
     let rates = [rate(line, "--locallimit")?, rate(line, "--totallimit")?];
     let lowest = rates.into_iter().filter(|rate| *rate > 0).min();
     words.extend(lowest.map(|rate| assignment("--local-limit", rate.to_string())));
-    let is_zero = |text: &str| text.parse().is_ok_and(|span: Span| span.0.is_zero());
+    let is_zero = |text: &str| {
+        text.parse()
+            .is_ok_and(|span: DurationValue| span.0.is_zero())
+    };
     let timeout = line.last("--timeout").filter(|text| !is_zero(text));
     words.extend(timeout.map(|time| assignment("--timeout", time)));
     match line.last("--pattern") {
         None | Some("p2p" | "cdn" | "seed-peer") => {}
         Some("source") => words.push("--source-only".into()),
-        Some(_) => return Err(Failure::usage("--pattern is p2p, cdn or source")),
+        Some(_) => return Err(ExitError::usage("--pattern is p2p, cdn or source")),
     }
     Ok(words)
 }
 
 /// Reads a rate in bytes per second, where 0 is no limit. Dragonfly's units are powers of 1024.
-fn rate(line: &CommandLine, flag: &'static str) -> Result<u64, Failure> {
+fn rate(line: &CommandLine, flag: &'static str) -> Result<u64, ExitError> {
     let text = line.last(flag).unwrap_or("0");
     let mut binary = text
         .to_uppercase()
@@ -185,7 +188,7 @@ fn rate(line: &CommandLine, flag: &'static str) -> Result<u64, Failure> {
         binary.push_str("iB");
     }
     let wrong = |_| {
-        Failure::usage(format!(
+        ExitError::usage(format!(
             "`{text}` is not a rate; write for example 20M or 512K"
         ))
     };

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 
 use dfnode_engines::engine::{self, Engine, Mode};
-use dfnode_engines::inspect::{self, EngineReport, Survey};
-use dfnode_engines::pull::{Outcome, Puller};
+use dfnode_engines::inspect::{self, EngineReport, HostInspector};
+use dfnode_engines::pull::{PullOutcome, Puller};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use futures::future::join_all;
 
@@ -21,7 +21,7 @@ pub(super) fn find(
 ) -> Vec<EngineReport> {
     let proxy = subject.proxy().unwrap_or(super::node::DEFAULT_PROXY);
     let root = root.unwrap_or_else(|| Path::new("/"));
-    let survey = Survey {
+    let survey = HostInspector {
         hosts_dir: args.hosts_dir.clone(),
         ..crate::setup::survey(root, proxy, &subject.data)
     };
@@ -112,7 +112,7 @@ async fn check_engine(
             let image = test_image_name(registry, peer);
             let outcome = puller.test(&image).await;
             (
-                matches!(outcome, Outcome::Pulled | Outcome::Left(_)),
+                matches!(outcome, PullOutcome::Pulled | PullOutcome::Left(_)),
                 describe(report, &puller, &image, outcome),
             )
         }
@@ -159,21 +159,21 @@ fn puller(report: &EngineReport) -> Option<Puller> {
     })
 }
 
-fn describe(report: &EngineReport, puller: &Puller, image: &str, outcome: Outcome) -> Check {
+fn describe(report: &EngineReport, puller: &Puller, image: &str, outcome: PullOutcome) -> Check {
     let (name, pull) = (&report.name, puller.describe());
     match outcome {
-        Outcome::Pulled => {
+        PullOutcome::Pulled => {
             let limit = report
                 .only
                 .map(|only| format!(", which mirrors only {only}"));
             let limit = limit.unwrap_or_default();
             Check::ok(name, format!("{pull} came through the node{limit}"))
         }
-        Outcome::Left(error) => Check::note(
+        PullOutcome::Left(error) => Check::note(
             name,
             format!("{pull} came through the node, but {image} was not removed: {error}"),
         ),
-        Outcome::Failed(error) => {
+        PullOutcome::Failed(error) => {
             let error = error.to_string().replace(image, "the test image");
             Check::fail(
                 name,
@@ -181,7 +181,7 @@ fn describe(report: &EngineReport, puller: &Puller, image: &str, outcome: Outcom
                 remedy(report, &error),
             )
         }
-        Outcome::Unavailable(error) => untested(report, &unavailable(&error)),
+        PullOutcome::Unavailable(error) => untested(report, &unavailable(&error)),
     }
 }
 

@@ -27,7 +27,7 @@ use super::page::{Check, list};
 use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
 use crate::data_dir::{DataDir, NodeSearch};
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::problems;
 
 const TOPIC: &str = "node";
@@ -244,7 +244,7 @@ fn absent(missed: Vec<(DataDir, ClientError)>) -> Check {
     }
 }
 
-fn configuration(fault: &Failure) -> Check {
+fn configuration(fault: &ExitError) -> Check {
     let what = format!("{:#}", fault.error);
     let mut causes = fault
         .error
@@ -265,7 +265,7 @@ fn configuration(fault: &Failure) -> Check {
     )
 }
 
-fn settings(args: &DoctorArgs) -> Result<Settings, Failure> {
+fn settings(args: &DoctorArgs) -> Result<Settings, ExitError> {
     let mut words: Vec<OsString> = Vec::new();
     for (flag, value) in [("--data", &args.data_dir.data), ("--config", &args.config)] {
         words.extend(value.iter().flat_map(|value| [flag.into(), value.into()]));

@@ -13,7 +13,7 @@ const MAX_NAMED: usize = 4;
 /// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Level {
+enum CheckStatus {
     Ok,
     /// It could not be tested, or may be intended.
     Note,
@@ -27,7 +27,7 @@ enum Level {
 #[derive(Debug, Serialize)]
 pub(super) struct Check {
     topic: String,
-    status: Level,
+    status: CheckStatus,
     message: String,
     remedy: Option<String>,
 }
@@ -36,7 +36,7 @@ impl Check {
     pub(super) fn ok(topic: &str, message: impl Display) -> Self {
         Self {
             topic: one_line(topic),
-            status: Level::Ok,
+            status: CheckStatus::Ok,
             message: one_line(message),
             remedy: None,
         }
@@ -44,14 +44,14 @@ impl Check {
 
     pub(super) fn note(topic: &str, message: impl Display) -> Self {
         Self {
-            status: Level::Note,
+            status: CheckStatus::Note,
             ..Self::ok(topic, message)
         }
     }
 
     pub(super) fn fail(topic: &str, message: impl Display, remedy: impl Display) -> Self {
         Self {
-            status: Level::Fail,
+            status: CheckStatus::Fail,
             remedy: Some(with_flags_explained(&one_line(remedy))),
             ..Self::ok(topic, message)
         }
@@ -80,7 +80,7 @@ impl Check {
             Kind::Bypass => "sharing",
         };
         let check = Self {
-            status: Level::Fail,
+            status: CheckStatus::Fail,
             remedy: Some(problem.remedy.to_string()),
             ..Self::ok(topic, &problem.problem)
         };
@@ -90,7 +90,7 @@ impl Check {
     /// Turns a failure into a warning if `is_mild`.
     pub(super) const fn mild_if(mut self, is_mild: bool) -> Self {
         if is_mild {
-            self.status = Level::Warn;
+            self.status = CheckStatus::Warn;
         }
         self
     }
@@ -98,7 +98,7 @@ impl Check {
     /// Turns a failure into a note if `is_harmless`.
     pub(super) const fn noted_if(mut self, is_harmless: bool) -> Self {
         if is_harmless {
-            self.status = Level::Note;
+            self.status = CheckStatus::Note;
         }
         self
     }
@@ -119,7 +119,7 @@ impl Check {
     }
 
     pub(super) fn is_failure(&self) -> bool {
-        self.status == Level::Fail
+        self.status == CheckStatus::Fail
     }
 }
 
@@ -164,12 +164,12 @@ impl Style {
         }
     }
 
-    fn mark(self, level: Level) -> String {
+    fn mark(self, level: CheckStatus) -> String {
         let (word, colour) = match level {
-            Level::Ok => ("ok  ", "32"),
-            Level::Note => ("note", "33"),
-            Level::Warn => ("warn", "1;33"),
-            Level::Fail => ("FAIL", "1;31"),
+            CheckStatus::Ok => ("ok  ", "32"),
+            CheckStatus::Note => ("note", "33"),
+            CheckStatus::Warn => ("warn", "1;33"),
+            CheckStatus::Fail => ("FAIL", "1;31"),
         };
         match self {
             Self::Plain => word.to_owned(),
@@ -194,8 +194,15 @@ pub(super) fn render(checks: &[Check], style: Style) -> String {
         }
     }
     let number = |level| checks.iter().filter(|check| check.status == level).count();
-    let problems = count(number(Level::Fail) + number(Level::Warn), "problem");
-    let _ = writeln!(page, "\n{problems}, {}", count(number(Level::Note), "note"));
+    let problems = count(
+        number(CheckStatus::Fail) + number(CheckStatus::Warn),
+        "problem",
+    );
+    let _ = writeln!(
+        page,
+        "\n{problems}, {}",
+        count(number(CheckStatus::Note), "note")
+    );
     page
 }
 

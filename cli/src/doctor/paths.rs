@@ -17,7 +17,7 @@ const MAX_LINES: usize = 6;
 
 /// The result of one node's probe of another.
 #[derive(Debug, Serialize)]
-pub(super) struct Path {
+pub(super) struct ProbeResult {
     from: String,
     to: String,
     addr: SocketAddr,
@@ -30,7 +30,7 @@ pub(super) struct Path {
 
 /// A kind of blocked path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+enum BlockedPath {
     WrongAddress,
     Both,
     /// Requests are lost.
@@ -41,7 +41,7 @@ enum Fault {
 }
 
 /// Lists the probed paths between nodes that belong in the cluster.
-pub(super) fn all(status: &Status, checkup: &Checkup) -> Vec<Path> {
+pub(super) fn all(status: &Status, checkup: &Checkup) -> Vec<ProbeResult> {
     let name = |probe: &PathProbe| {
         if probe
             .peer
@@ -55,7 +55,7 @@ pub(super) fn all(status: &Status, checkup: &Checkup) -> Vec<Path> {
             .find(|host| host.visit.path.peer == probe.peer);
         host.map_or(probe.addr, |host| host.name).to_string()
     };
-    let path = |from: &str, probe: &PathProbe, is_heard| Path {
+    let path = |from: &str, probe: &PathProbe, is_heard| ProbeResult {
         from: from.to_owned(),
         to: name(probe),
         addr: probe.addr,
@@ -78,7 +78,7 @@ pub(super) fn all(status: &Status, checkup: &Checkup) -> Vec<Path> {
 }
 
 /// Returns one line for each group of receivers that the same senders fail to reach in the same way.
-pub(super) fn check(paths: &[Path]) -> Vec<Check> {
+pub(super) fn check(paths: &[ProbeResult]) -> Vec<Check> {
     let mut senders: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for path in paths {
         if let Some(fault) = path.fault(paths) {
@@ -111,20 +111,20 @@ pub(super) fn check(paths: &[Path]) -> Vec<Check> {
     checks
 }
 
-impl Path {
-    fn fault(&self, all: &[Self]) -> Option<Fault> {
+impl ProbeResult {
+    fn fault(&self, all: &[Self]) -> Option<BlockedPath> {
         let is_open_back = |back: &Self| {
             back.from == self.to && back.to == self.from && back.udp == Reach::Answered
         };
         Some(match (self.udp, self.tcp) {
             (Reach::Answered, Reach::Answered) => return None,
-            (Reach::Answered, _) => Fault::Tcp,
-            (Reach::Other, _) | (_, Reach::Other) => Fault::WrongAddress,
+            (Reach::Answered, _) => BlockedPath::Tcp,
+            (Reach::Other, _) | (_, Reach::Other) => BlockedPath::WrongAddress,
             (_, Reach::Answered) if self.is_heard || all.iter().any(is_open_back) => {
-                Fault::UdpOneWay
+                BlockedPath::UdpOneWay
             }
-            (_, Reach::Answered) => Fault::Udp,
-            _ => Fault::Both,
+            (_, Reach::Answered) => BlockedPath::Udp,
+            _ => BlockedPath::Both,
         })
     }
 
@@ -138,7 +138,7 @@ impl Path {
     }
 }
 
-impl Fault {
+impl BlockedPath {
     fn line(self, from: &str, to: &str, port: u16) -> Check {
         let (how, remedy) = match self {
             Self::WrongAddress => (
@@ -177,9 +177,9 @@ mod tests {
     use super::super::page::{Style, render};
     use super::*;
 
-    fn blocked(from: &impl ToString, to: u8) -> Path {
+    fn blocked(from: &impl ToString, to: u8) -> ProbeResult {
         let addr = SocketAddr::from(([10, 0, 0, to], 65000));
-        Path {
+        ProbeResult {
             from: from.to_string(),
             to: addr.to_string(),
             addr,

@@ -14,14 +14,16 @@ use indicatif::HumanDuration;
 use super::page::{Check, list};
 use crate::args::DoctorArgs;
 use crate::client::DaemonClient;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::view;
 
 /// The limit on the characters that are shown of a member's name.
 const MAX_NAME_CHARS: usize = 64;
 
 /// `dfnode doctor --all`: one line for each host, and the cluster's problems.
-pub(super) async fn of_all_hosts(args: &DoctorArgs) -> Result<(Vec<Check>, Vec<Problem>), Failure> {
+pub(super) async fn of_all_hosts(
+    args: &DoctorArgs,
+) -> Result<(Vec<Check>, Vec<Problem>), ExitError> {
     let (_, mut client) = crate::client::node_of(&args.data_dir, args.config.as_deref()).await?;
     let steer = DaemonClient::of_anybody(&args.data_dir, args.config.as_deref()).await?;
     let request = SurveyPulls::default();

@@ -24,9 +24,9 @@ const FROM_TERMINAL: [Signal; 2] = [Signal::INT, Signal::QUIT];
 const FROM_OTHERS: [Signal; 4] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2];
 
 /// How the program ended.
-pub(super) struct Ending(ExitStatus);
+pub(super) struct ChildExit(ExitStatus);
 
-impl Ending {
+impl ChildExit {
     pub(super) fn is_success(&self) -> bool {
         self.0.success()
     }
@@ -56,7 +56,7 @@ pub(super) fn replace_this_process(words: &[OsString]) -> ! {
     fail(words, &command_of(words).exec())
 }
 
-pub(super) async fn run(words: &[OsString], variables: &[Variable]) -> Ending {
+pub(super) async fn run(words: &[OsString], variables: &[Variable]) -> ChildExit {
     let mut command = tokio::process::Command::from(command_of(words));
     command.envs(variables.iter().map(|(name, value)| (name, value)));
     let mut child = command.spawn().unwrap_or_else(|error| fail(words, &error));
@@ -75,7 +75,7 @@ pub(super) async fn run(words: &[OsString], variables: &[Variable]) -> Ending {
         tokio::select! {
             biased;
             status = child.wait() => {
-                return Ending(status.unwrap_or_else(|error| fail(words, &error)));
+                return ChildExit(status.unwrap_or_else(|error| fail(words, &error)));
             }
             Some(kind) = signals.next() => {
                 let has_it = FROM_TERMINAL.contains(&kind) && is_in_foreground();

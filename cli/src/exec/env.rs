@@ -3,59 +3,60 @@
 use anyhow::anyhow;
 use dfnode_node::outbound::origin::Authority;
 
-use super::variables::{Plan, Variable};
+use super::variables::{EnvPlan, Variable};
 use super::{ask_node, bundle};
 use crate::args::{EnvArgs, EnvFormat};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 /// The chart's service for pods, if it is installed as its guide shows.
 const POD_ADDRESS: &str = "dfnode-proxy.kube-system:65003";
 
-pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, Failure> {
+pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, ExitError> {
     bundle::hide_copied_secrets();
     let is_container = matches!(args.format, EnvFormat::Dockerfile | EnvFormat::Pod);
     if !is_container && (args.address.is_some() || args.bundle.is_some()) {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--address and --bundle need `--format dockerfile` or `--format pod`",
         ));
     }
     let address = args.address.as_deref();
     if address.is_some_and(|address| Authority::parse(address, None).is_none()) {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--address: write HOST:PORT, such as 10.0.0.1:65003",
         ));
     }
     let bundle = args.bundle.as_deref();
     if bundle.is_some_and(|path| !path.starts_with('/') || path.contains(char::is_control)) {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--bundle: write the file's absolute path in the container",
         ));
     }
     let node = async || {
         let view = ask_node(&args.data_dir, None).await;
-        view.map_err(|why| Failure::new(Exit::Other, anyhow!(why)))
+        view.map_err(|why| ExitError::new(Exit::Other, anyhow!(why)))
     };
     let plan = match (args.format, address) {
         (EnvFormat::Bundle, _) => {
             let missing = "the node has no certificate authority; run this as root";
             let authority = node().await?.authority;
-            let authority = authority.ok_or_else(|| Failure::new(Exit::Other, anyhow!(missing)))?;
+            let authority =
+                authority.ok_or_else(|| ExitError::new(Exit::Other, anyhow!(missing)))?;
             return print::text(&bundle::joined(&bundle::system_roots(), &authority));
         }
         (EnvFormat::Shell, _) => {
             let view = ask_node(&args.data_dir, None).await;
             // A login script must go on, and programs then work without the node.
-            view.and_then(|view| Plan::for_this_process(&view))
-                .unwrap_or_else(|why| Plan {
+            view.and_then(|view| EnvPlan::for_this_process(&view))
+                .unwrap_or_else(|why| EnvPlan {
                     variables: Vec::new(),
                     limits: vec![format!("no variables are set, because {why}")],
                 })
         }
-        (_, Some(address)) => Plan::for_container(address, bundle),
-        (EnvFormat::Pod, None) => Plan::for_container(POD_ADDRESS, bundle),
+        (_, Some(address)) => EnvPlan::for_container(address, bundle),
+        (EnvFormat::Pod, None) => EnvPlan::for_container(POD_ADDRESS, bundle),
         (EnvFormat::Dockerfile, None) => {
-            Plan::for_container(&node().await?.proxy.to_string(), bundle)
+            EnvPlan::for_container(&node().await?.proxy.to_string(), bundle)
         }
     };
     for limit in &plan.limits {

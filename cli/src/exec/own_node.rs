@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dfnode_base::private_file;
-use dfnode_daemon::key::Membership;
+use dfnode_daemon::key::KeySource;
 use dfnode_daemon::start::make_folder;
 use dfnode_node::Node;
 use dfnode_node::control::{Client, SOCKET_NAME};
@@ -23,9 +23,9 @@ use tokio::net::TcpSocket;
 use tokio::time::{sleep, timeout};
 
 use crate::args::EmbeddedArgs;
-use crate::config::{DEFAULT_PATH, Origin, absolute, fallback_folders};
-use crate::exit::Failure;
-use crate::get::node::embedded::{Embedded, EmbeddedError, Plan};
+use crate::config::{DEFAULT_PATH, SettingOrigin, absolute, fallback_folders};
+use crate::exit::ExitError;
+use crate::get::node::embedded::{Embedded, EmbeddedConfig, EmbeddedError};
 use crate::{print, signals};
 
 /// It holds the address of the proxy, which must stay when another task takes over.
@@ -41,7 +41,7 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// A task's use of its job's node.
 pub(super) struct OwnNode {
-    plan: Box<Plan>,
+    plan: Box<EmbeddedConfig>,
     lock: File,
     /// The node, if this task runs it.
     running: Option<Box<(Embedded, Proxy)>>,
@@ -49,13 +49,13 @@ pub(super) struct OwnNode {
 
 impl OwnNode {
     /// Returns when the node is ready for downloads, or with `None` if there is no cluster to join.
-    pub(super) async fn start(args: &EmbeddedArgs) -> Result<Option<Self>, Failure> {
-        let mut plan = Box::new(Plan::new(args)?);
-        if matches!(plan.membership, Membership::Alone) {
+    pub(super) async fn start(args: &EmbeddedArgs) -> Result<Option<Self>, ExitError> {
+        let mut plan = Box::new(EmbeddedConfig::new(args)?);
+        if matches!(plan.membership, KeySource::Alone) {
             return Ok(None);
         }
         plan.settings.data = choose_folder(&plan)?;
-        let of_daemon = Origin::File(DEFAULT_PATH.into());
+        let of_daemon = SettingOrigin::File(DEFAULT_PATH.into());
         let is_daemons_port = *plan.settings.origin("listen") == of_daemon;
         let values = &mut plan.settings.values;
         if let Some(listen) = values.listen.as_mut().filter(|_| is_daemons_port) {
@@ -74,7 +74,7 @@ impl OwnNode {
         entered.context("it was not ready in time")?.map(Some)
     }
 
-    async fn enter(plan: Box<Plan>) -> Result<Self, Failure> {
+    async fn enter(plan: Box<EmbeddedConfig>) -> Result<Self, ExitError> {
         let lock = share_lock(&plan.settings.data).await?;
         let mut node = Self {
             plan,
@@ -201,7 +201,7 @@ impl OwnNode {
         &self,
         node: &Embedded,
         known: Option<SocketAddr>,
-    ) -> Result<Proxy, Failure> {
+    ) -> Result<Proxy, ExitError> {
         let file = self.folder().join(LOCK_FILE);
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let usual = known.or_else(|| fs::read_to_string(&file).ok()?.parse().ok());
@@ -215,7 +215,7 @@ impl OwnNode {
         node.start_proxy(socket).await
     }
 
-    async fn run_if_absent(&mut self, known: Option<SocketAddr>) -> Result<(), Failure> {
+    async fn run_if_absent(&mut self, known: Option<SocketAddr>) -> Result<(), ExitError> {
         if self.running.is_some() || self.connect().await.is_some() {
             return Ok(());
         }
@@ -251,7 +251,7 @@ fn bind_for_user(addr: SocketAddr, is_listener: bool) -> io::Result<TcpSocket> {
 }
 
 /// Makes the folder and takes its shared lock, after an earlier node has finished removing it.
-async fn share_lock(folder: &Path) -> Result<File, Failure> {
+async fn share_lock(folder: &Path) -> Result<File, ExitError> {
     loop {
         make_folder(folder)?;
         let failed = || format!("cannot lock {}", folder.display());
@@ -267,7 +267,7 @@ async fn share_lock(folder: &Path) -> Result<File, Failure> {
 }
 
 /// Names the folder of this host, job and cluster, and frees the caches that killed jobs have left beside it.
-fn choose_folder(plan: &Plan) -> Result<PathBuf, Failure> {
+fn choose_folder(plan: &EmbeddedConfig) -> Result<PathBuf, ExitError> {
     let parent = if plan.has_chosen_folder() {
         make_folder(&plan.settings.data)?;
         absolute(&plan.settings.data)
@@ -285,7 +285,7 @@ fn choose_folder(plan: &Plan) -> Result<PathBuf, Failure> {
             .map_or(0, |it| it.ino())
             .to_be_bytes(),
     );
-    if let Membership::Keyed(keys, _) = &plan.membership {
+    if let KeySource::Keyed(keys, _) = &plan.membership {
         job.extend(keys.current().derive("dfnode 1 exec folder"));
     }
     let host = blake3::hash(rustix::system::uname().nodename().to_bytes());

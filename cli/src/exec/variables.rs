@@ -39,7 +39,7 @@ const STREAMER_TIMEOUT: (&str, &str) = ("RUNAI_STREAMER_S3_REQUEST_TIMEOUT_MS", 
 
 /// The variables to set, and what they do not cover.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct EnvPlan {
     pub(crate) variables: Vec<Variable>,
     pub(crate) limits: Vec<String>,
 }
@@ -94,7 +94,7 @@ fn proxies(address: &str, direct: &str) -> impl Iterator<Item = Variable> {
     proxies.into_iter().chain(exceptions)
 }
 
-impl Plan {
+impl EnvPlan {
     /// Adds to the variables of this process. Fails with the reason why the node cannot be used.
     pub(super) fn for_this_process(view: &ToolsView) -> Result<Self, String> {
         if let Some(why) = obstacle(view) {

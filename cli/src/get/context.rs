@@ -15,7 +15,7 @@ use super::packs::failures::FailedPacks;
 use super::progress::Progress;
 use super::request::preparer::{ReadyRequest, RequestPreparer};
 use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{config, print};
 
 /// What all downloads of one command use.
@@ -42,13 +42,13 @@ impl CommandContext {
         store: &StoreArgs,
         node: &EmbeddedArgs,
         options: &GetOptions,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ExitError> {
         let mut login = store.options();
         login.instance_metadata = options.instance_metadata == Some(true);
         // A pipe can be read only once, and the request needs it.
         let cacert = options.cacert.as_deref().filter(|path| path.is_file());
         let cacert = cacert.map(config::certificates).transpose();
-        let cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let cacert = cacert.map_err(|error| ExitError::new(Exit::Usage, error))?;
         let idle = IdleConnections::default();
         Ok(Self {
             finder: Mutex::new(NodeFinder::new(node.clone(), idle.clone())),
@@ -65,7 +65,7 @@ impl CommandContext {
     }
 
     /// Adds to a failure the source's reason, and what the user can do about it.
-    pub(super) async fn explain(&self, opened: &ReadyRequest, failure: Failure) -> Failure {
+    pub(super) async fn explain(&self, opened: &ReadyRequest, failure: ExitError) -> ExitError {
         let ask = async {
             let question = opened.question(&failure.error.to_string())?;
             self.finder.lock().await.run(&question).await.ok()?.ok()?
@@ -89,7 +89,7 @@ impl CommandContext {
         options: &GetOptions,
         progress: &Progress,
         url: &Url,
-        failure: Option<&Failure>,
+        failure: Option<&ExitError>,
     ) {
         let (mut finder, is_quiet) = (self.finder.into_inner(), self.is_quiet);
         if !is_quiet {
@@ -120,12 +120,12 @@ impl CommandContext {
 }
 
 /// Merges the command-line options over the `[get]` table of the configuration file.
-pub(crate) fn options(args: &GetArgs) -> Result<GetOptions, Failure> {
+pub(crate) fn options(args: &GetArgs) -> Result<GetOptions, ExitError> {
     over_file(&args.options, args.node.config.as_deref())
 }
 
 /// The same for any `given` options, and the file at `path` or else the default one.
-pub(super) fn over_file(given: &GetOptions, path: Option<&Path>) -> Result<GetOptions, Failure> {
+pub(super) fn over_file(given: &GetOptions, path: Option<&Path>) -> Result<GetOptions, ExitError> {
     let Some(file) = config::read_file(path)?.and_then(|file| file.get) else {
         return Ok(given.clone());
     };

@@ -12,7 +12,7 @@ use super::report::Report;
 use super::request;
 use super::session::Session;
 use crate::args::GetArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::interrupt::interruptible;
 use crate::print;
 
@@ -22,7 +22,7 @@ pub(super) async fn one_file(
     url: &Url,
     destination: &Destination,
     base: Option<Address>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let options = options(args)?;
     let request = request::after(request::build(args, &options, url)?, base);
     let sums = args.digest_from.as_deref();
@@ -35,7 +35,7 @@ pub(super) async fn one_file(
     );
     if !dfnode_source::is_web(url) && !is_stdout(&path) && path.is_dir() {
         let path = path.display();
-        return Err(Failure::usage(format!(
+        return Err(ExitError::usage(format!(
             "{path} is a folder; to download a folder add -r, and for a file name it with -o"
         )));
     }
@@ -65,7 +65,7 @@ pub(super) async fn one_file(
 }
 
 /// Prints the report as JSON: on stderr if the download itself goes to stdout.
-pub(super) fn print_report(report: &Report, is_stdout_taken: bool) -> Result<Exit, Failure> {
+pub(super) fn print_report(report: &Report, is_stdout_taken: bool) -> Result<Exit, ExitError> {
     let object = serde_json::to_string(report)?;
     if is_stdout_taken {
         print::note(object);
@@ -76,9 +76,9 @@ pub(super) fn print_report(report: &Report, is_stdout_taken: bool) -> Result<Exi
 
 /// Treats a broken stdout pipe as success, because readers such as `head` exit early.
 pub(super) fn ignore_broken_pipe(
-    outcome: Result<Exit, Failure>,
+    outcome: Result<Exit, ExitError>,
     is_stdout: bool,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     match outcome {
         Err(failure) if is_stdout && output::is_broken_pipe(&failure) => Ok(Exit::Ok),
         outcome => outcome,

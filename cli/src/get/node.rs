@@ -34,7 +34,7 @@ use self::idle_connections::IdleConnections;
 use crate::args::EmbeddedArgs;
 use crate::config::temporary_folders;
 use crate::data_dir::{DataDir, NodeSearch, connect_if_trusted};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// The retry interval while a node is starting or stopping.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -184,7 +184,7 @@ impl NodeFinder {
     pub(super) async fn run<E: NodeRequest>(
         &mut self,
         node_request: &E,
-    ) -> Result<E::Reply, Failure> {
+    ) -> Result<E::Reply, ExitError> {
         if let Some(client) = self.idle.take()
             && let Ok(reply) = node_request.over_socket(client).await
         {
@@ -214,7 +214,7 @@ impl NodeFinder {
                         return Ok(reply);
                     }
                     Err(ClientError::TooLong) => {
-                        return Err(Failure::usage("the request is too long"));
+                        return Err(ExitError::usage("the request is too long"));
                     }
                     Err(ClientError::Connect(error))
                         if error.kind() == ErrorKind::PermissionDenied =>
@@ -223,7 +223,7 @@ impl NodeFinder {
                             "the node in {} is not trusted with this request's credentials",
                             data_dir.folder().display()
                         );
-                        return Err(Failure::new(Exit::Other, anyhow!(error).context(what)));
+                        return Err(ExitError::new(Exit::Other, anyhow!(error).context(what)));
                     }
                     Err(error) => last = Some((data_dir, error)),
                 },
@@ -251,12 +251,12 @@ impl NodeFinder {
             attempts += 1;
         }
         let (data_dir, error) =
-            last.ok_or_else(|| Failure::usage("there is nowhere to look for a node"))?;
+            last.ok_or_else(|| ExitError::usage("there is nowhere to look for a node"))?;
         let what = format!(
             "another process uses {} and does not answer",
             data_dir.folder().display()
         );
-        let failure = Failure::new(Exit::Other, anyhow!(error).context(what));
+        let failure = ExitError::new(Exit::Other, anyhow!(error).context(what));
         if self.args.data.is_some() {
             return Err(failure);
         }
@@ -312,7 +312,7 @@ impl NodeFinder {
     /// Connects to the node that served the last request, or else to any.
     async fn connect(
         &self,
-    ) -> Result<Result<(DataDir, Client), Vec<(DataDir, ClientError)>>, Failure> {
+    ) -> Result<Result<(DataDir, Client), Vec<(DataDir, ClientError)>>, ExitError> {
         if let Some(data_dir) = &self.running
             && let Ok(client) = connect_if_trusted(data_dir).await
         {
@@ -362,7 +362,7 @@ impl NodeFinder {
     async fn run_embedded<E: NodeRequest>(
         &mut self,
         node_request: &E,
-    ) -> Result<Option<E::Reply>, Failure> {
+    ) -> Result<Option<E::Reply>, ExitError> {
         let caller = Caller {
             uid: rustix::process::getuid().as_raw(),
         };
@@ -375,7 +375,7 @@ impl NodeFinder {
                         self.embedded = Box::pin(embedded.successor()).await;
                     }
                 }
-                Err(error) => return Err(Failure::from(error)),
+                Err(error) => return Err(ExitError::from(error)),
             }
         }
         Ok(None)

@@ -46,7 +46,7 @@ pub(super) use pipe_reader::PipeReader;
 pub(super) use strays::remove_strays;
 use stream::{Stream, StreamError};
 
-use crate::exit::Failure;
+use crate::exit::ExitError;
 
 /// The path that means stdout.
 const STDOUT: &str = "-";
@@ -401,22 +401,22 @@ pub(super) fn names_a_folder(path: &Path) -> bool {
 }
 
 /// Whether `failure` means that the output's reader closed the pipe.
-pub(super) fn is_broken_pipe(failure: &Failure) -> bool {
+pub(super) fn is_broken_pipe(failure: &ExitError) -> bool {
     kind_of(failure) == Some(io::ErrorKind::BrokenPipe)
 }
 
 /// Whether `failure` may mean that another writer, which could not see our lock, has removed or cut the draft.
-pub(super) fn is_draft_lost(failure: &Failure) -> bool {
+pub(super) fn is_draft_lost(failure: &ExitError) -> bool {
     use io::ErrorKind::{NotFound, StaleNetworkFileHandle};
     matches!(kind_of(failure), Some(NotFound | StaleNetworkFileHandle))
 }
 
 /// Whether `failure` means that the output's disk is full.
-pub(super) fn lacks_space(failure: &Failure) -> bool {
+pub(super) fn lacks_space(failure: &ExitError) -> bool {
     kind_of(failure).is_some_and(dfnode_node::disk::is_full)
 }
 
-fn kind_of(failure: &Failure) -> Option<io::ErrorKind> {
+fn kind_of(failure: &ExitError) -> Option<io::ErrorKind> {
     let mut causes = failure.error.chain();
     causes.find_map(|cause| match cause.downcast_ref()? {
         OutputError::Write { source, .. } => Some(source.kind()),

@@ -8,7 +8,7 @@ use indicatif::{BinaryBytes, HumanBytes};
 use serde::Serialize;
 use url::Url;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// The object that `--json` prints.
 #[derive(Debug, Clone, Serialize)]
@@ -78,7 +78,7 @@ impl Report {
     }
 
     /// The report of a file that could not be begun.
-    pub(super) fn failed(url: &Url, output: &Path, failure: &Failure) -> Self {
+    pub(super) fn failed(url: &Url, output: &Path, failure: &ExitError) -> Self {
         Self {
             exit: failure.exit.code(),
             error: Some(format!("{:#}", failure.error)),
@@ -197,7 +197,7 @@ impl Report {
     }
 
     /// Records the duration and outcome.
-    pub(super) fn end(&mut self, seconds: f64, outcome: &Result<Exit, Failure>) {
+    pub(super) fn end(&mut self, seconds: f64, outcome: &Result<Exit, ExitError>) {
         self.seconds = seconds;
         match outcome {
             Ok(exit) => self.exit = exit.code(),
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn json_includes_the_error_message() {
         let mut report = report();
-        report.end(0.5, &Err(Failure::usage("no")));
+        report.end(0.5, &Err(ExitError::usage("no")));
         let value = serde_json::to_value(&report).unwrap();
         assert_eq!((&value["exit"], &value["error"]), (&2.into(), &"no".into()));
     }

@@ -20,17 +20,17 @@ use self::netrc::Login;
 use crate::args::{GetArgs, GetOptions, NetrcArgs, StoreArgs};
 use crate::checksum::Checksum;
 use crate::config::certificates;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::value_parsers::Header;
 use crate::{print, text_file};
 
 /// Builds the request for `url`. `options` are already merged with the configuration file.
-pub(super) fn build(args: &GetArgs, options: &GetOptions, url: &Url) -> Result<Fetch, Failure> {
+pub(super) fn build(args: &GetArgs, options: &GetOptions, url: &Url) -> Result<Fetch, ExitError> {
     for_url(&template(args, options)?, &args.netrc, url)
 }
 
 /// Returns `template` for `url`, with the login that the URL or the netrc file has for it.
-pub(super) fn for_url(template: &Fetch, netrc: &NetrcArgs, url: &Url) -> Result<Fetch, Failure> {
+pub(super) fn for_url(template: &Fetch, netrc: &NetrcArgs, url: &Url) -> Result<Fetch, ExitError> {
     let mut request = template.clone();
     request.url = url.clone();
     if !is_web(url) {
@@ -40,7 +40,7 @@ pub(super) fn for_url(template: &Fetch, netrc: &NetrcArgs, url: &Url) -> Result<
     let is_in_url = in_url.is_some();
     let login = netrc::login(netrc, &request.url, in_url);
     if let Some(Login { user, password }) =
-        login.map_err(|error| Failure::new(Exit::Usage, error))?
+        login.map_err(|error| ExitError::new(Exit::Usage, error))?
     {
         let is_other = |(name, _): &(String, String)| !name.eq_ignore_ascii_case("authorization");
         // An explicit `Authorization` header takes precedence over the netrc file.
@@ -64,7 +64,7 @@ pub(super) fn after(request: Fetch, base: Option<Address>) -> Fetch {
 }
 
 /// Builds a request with all that `args` say of every URL. It reads each file once, because that may be a pipe.
-pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Failure> {
+pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, ExitError> {
     let mut request = with_options(&args.header, options)?;
     if args.cert.is_some() {
         let texts = args
@@ -74,7 +74,7 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
             .map(|path| text_file::read(path));
         let texts: Result<Vec<_>, _> = texts.collect();
         let pem = texts
-            .map_err(|error| Failure::new(Exit::Usage, error))?
+            .map_err(|error| ExitError::new(Exit::Usage, error))?
             .join("\n");
         request = request.with_auth(Auth::Certificate { pem, with: None });
     }
@@ -97,7 +97,7 @@ pub(super) fn template(args: &GetArgs, options: &GetOptions) -> Result<Fetch, Fa
 }
 
 /// The part of a [`template`] that a job has too.
-pub(super) fn with_options(header: &[String], options: &GetOptions) -> Result<Fetch, Failure> {
+pub(super) fn with_options(header: &[String], options: &GetOptions) -> Result<Fetch, ExitError> {
     let mut request = Fetch::new("about:blank".parse()?);
     request.headers = headers(header)?;
     check_header_count(&request.headers)?;
@@ -108,12 +108,12 @@ pub(super) fn with_options(header: &[String], options: &GetOptions) -> Result<Fe
     request.local_limit = options.local_limit.as_ref().map(|rate| rate.bytes.get());
     request.timeout = options.timeout.map(|span| span.0);
     let cacert = options.cacert.as_deref().map(certificates).transpose();
-    request.cacert = cacert.map_err(|error| Failure::new(Exit::Usage, error))?;
+    request.cacert = cacert.map_err(|error| ExitError::new(Exit::Usage, error))?;
     Ok(request)
 }
 
 /// Refuses a command that would send the credential of one store to another.
-pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Failure> {
+pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), ExitError> {
     let stores = || {
         urls.iter()
             .filter(|url| !is_web(url) && url.scheme() != FILE_SCHEME)
@@ -123,12 +123,12 @@ pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Fai
     let name_nodes: BTreeSet<_> = hdfs.map(Url::host_str).collect();
     let is_named = store.endpoint.is_some() || store.revision.is_some();
     if is_named && schemes.len() > 1 {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "--endpoint and --revision are for URLs of one scheme; download the others with a separate command",
         ));
     }
     if name_nodes.len() > 1 {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "the URLs name several HDFS hosts, which would all get one credential; download them with separate commands",
         ));
     }
@@ -182,7 +182,7 @@ pub(super) fn expect(request: &mut GetRequest, checksum: &Checksum) {
     }
 }
 
-fn headers(words: &[String]) -> Result<Vec<(String, String)>, Failure> {
+fn headers(words: &[String]) -> Result<Vec<(String, String)>, ExitError> {
     let mut headers = Vec::new();
     for word in words {
         let Some(path) = word.strip_prefix('@') else {
@@ -190,14 +190,14 @@ fn headers(words: &[String]) -> Result<Vec<(String, String)>, Failure> {
             continue;
         };
         let text = text_file::read(Path::new(path));
-        let text = text.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let text = text.map_err(|error| ExitError::new(Exit::Usage, error))?;
         for (number, line) in text.lines().enumerate() {
             if line.trim().is_empty() || line.starts_with('#') {
                 continue;
             }
             let read = header(line).map_err(|failure| {
                 let place = format!("{path}, line {}", number + 1);
-                Failure::new(failure.exit, failure.error.context(place))
+                ExitError::new(failure.exit, failure.error.context(place))
             });
             headers.push(read?);
         }
@@ -205,14 +205,14 @@ fn headers(words: &[String]) -> Result<Vec<(String, String)>, Failure> {
     Ok(headers)
 }
 
-fn header(text: &str) -> Result<(String, String), Failure> {
+fn header(text: &str) -> Result<(String, String), ExitError> {
     let header: Header = text
         .parse()
-        .map_err(|error| Failure::new(Exit::Usage, error))?;
+        .map_err(|error| ExitError::new(Exit::Usage, error))?;
     if header.name.eq_ignore_ascii_case("range") {
         let what =
             "a `Range` header is not sent: write `--range FIRST-LAST` for a part of the file";
-        return Err(Failure::usage(what));
+        return Err(ExitError::usage(what));
     }
     Ok((header.name, header.value))
 }
@@ -249,14 +249,14 @@ mod tests {
         assert!(!agrees("hf://team/model@main/a"));
     }
 
-    fn build_of(words: &[&str]) -> Result<GetRequest, Failure> {
+    fn build_of(words: &[&str]) -> Result<GetRequest, ExitError> {
         let cli =
-            Cli::try_parse_from([&["dfnode", "get"], words].concat()).map_err(Failure::from)?;
+            Cli::try_parse_from([&["dfnode", "get"], words].concat()).map_err(ExitError::from)?;
         let Command::Get(args) = cli.command else {
             panic!("a get")
         };
         let request = build(&args, &args.options, &args.urls[0])?.to_get_request();
-        request.ok_or_else(|| Failure::usage("an older daemon would refuse this"))
+        request.ok_or_else(|| ExitError::usage("an older daemon would refuse this"))
     }
 
     #[test]

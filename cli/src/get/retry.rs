@@ -10,7 +10,7 @@ use url::Url;
 
 use super::context::CommandContext;
 use super::request::preparer::ReadyRequest;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// How many attempts in a row may end without progress, although something was corrected for each.
 const MAX_CORRECTIONS: u32 = 3;
@@ -21,13 +21,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What one request has used up since its last progress.
 #[derive(Debug, Default)]
-pub(super) struct Retries {
+pub(super) struct RetryBudget {
     lost: u32,
     corrections: u32,
     pauses: u32,
 }
 
-impl Retries {
+impl RetryBudget {
     /// As if so many `pauses` had been waited out already.
     pub(super) fn after_pauses(pauses: u32) -> Self {
         Self {
@@ -56,9 +56,9 @@ impl Retries {
         &mut self,
         shared: &CommandContext,
         (url, opened): (&Url, &ReadyRequest),
-        failure: Failure,
+        failure: ExitError,
         has_progressed: bool,
-    ) -> Result<Option<Pause>, Failure> {
+    ) -> Result<Option<Pause>, ExitError> {
         if has_progressed {
             (self.corrections, self.pauses) = (0, 0);
         }
@@ -82,7 +82,7 @@ impl Retries {
     ///
     /// # Errors
     /// If trying one is pointless.
-    pub(super) async fn after_loss(&mut self, error: ClientError) -> Result<(), Failure> {
+    pub(super) async fn after_loss(&mut self, error: ClientError) -> Result<(), ExitError> {
         self.lost += 1;
         let is_permanent = matches!(
             error,
@@ -91,7 +91,7 @@ impl Retries {
                 | ClientError::TooLong
         );
         if is_permanent || self.lost > MAX_LOST {
-            return Err(Failure::new(Exit::Other, error));
+            return Err(ExitError::new(Exit::Other, error));
         }
         sleep(RETRY_DELAY).await;
         Ok(())

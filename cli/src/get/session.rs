@@ -32,9 +32,9 @@ use super::packs::slice::PackSlice;
 use super::progress::Progress;
 use super::report::Report;
 use super::request::preparer::ReadyRequest;
-use super::retry::Retries;
+use super::retry::RetryBudget;
 use crate::checksum::Checksum;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::interrupt::interrupted;
 
 /// How long after the timeout this process ends the download if the node has not.
@@ -68,16 +68,16 @@ pub(super) struct Session<'a> {
 }
 
 /// How an attempt ended without success.
-pub(super) enum Attempt {
+pub(super) enum AttemptFailure {
     Lost(ClientError),
     /// The cached version is not the listed one.
     Outdated,
     /// The output is not of the version that a probe has found.
     Differs,
-    Failed(Failure),
+    Failed(ExitError),
 }
 
-impl From<DownloadError> for Attempt {
+impl From<DownloadError> for AttemptFailure {
     fn from(error: DownloadError) -> Self {
         match error {
             DownloadError::Failed(error) => Self::Failed(error.into()),
@@ -113,14 +113,14 @@ impl<'a> Session<'a> {
     }
 
     /// Removes any partial file, and returns the finished report.
-    pub(super) fn end(mut self, outcome: &Result<Exit, Failure>) -> (Report, Progress) {
+    pub(super) fn end(mut self, outcome: &Result<Exit, ExitError>) -> (Report, Progress) {
         let took = Clock::now().saturating_since(self.started);
         self.report.end(took.as_secs_f64(), outcome);
         (self.report, self.progress)
     }
 
     /// Downloads to `destination`, resuming on another node if one is lost.
-    pub(super) async fn run(&mut self, destination: &Destination) -> Result<Exit, Failure> {
+    pub(super) async fn run(&mut self, destination: &Destination) -> Result<Exit, ExitError> {
         let held = hold(destination).map_err(unwritable)?;
         self.run_into(self.open_output(&destination.path, held)?)
             .await
@@ -131,7 +131,7 @@ impl<'a> Session<'a> {
         &self,
         path: &Path,
         held: Option<HeldPath>,
-    ) -> Result<Output, Failure> {
+    ) -> Result<Output, ExitError> {
         let (range, stop) = (self.request.range, self.stop.clone());
         let output = match held {
             Some(held) => Output::of_held(held, range, stop),
@@ -141,7 +141,7 @@ impl<'a> Session<'a> {
     }
 
     /// Like [`Self::run`], for any output.
-    pub(super) async fn run_into(&mut self, output: Output) -> Result<Exit, Failure> {
+    pub(super) async fn run_into(&mut self, output: Output) -> Result<Exit, ExitError> {
         // The host of a share sends it through a pipe if it may, even when the cache has room.
         if dfnode_source::share::is_share(&self.request.url) && output.is_overwritten() {
             self.request.pipe = false;
@@ -154,17 +154,17 @@ impl<'a> Session<'a> {
         ended.unwrap_or_else(|_| {
             // Cancel any running write, so that the partial file is removed.
             self.stop.cancel();
-            Err(Failure::from(GetError::Timeout))
+            Err(ExitError::from(GetError::Timeout))
         })
     }
 
-    async fn attempts(&mut self) -> Result<Exit, Failure> {
+    async fn attempts(&mut self) -> Result<Exit, ExitError> {
         if let Some(slice) = self.slice.take()
             && let Some(outcome) = self.write_slice(slice).await
         {
             return outcome;
         }
-        let mut retries = Retries::default();
+        let mut retries = RetryBudget::default();
         loop {
             let (mut request, before) = (self.remaining_request()?, self.reached);
             if self.keep.as_ref().is_some_and(|keep| keep.is_probing) {
@@ -176,29 +176,29 @@ impl<'a> Session<'a> {
             self.is_embedded = matches!(download, ActiveDownload::Embedded(_));
             match self.follow(download, &mut retries).await {
                 Ok(()) => return Ok(Exit::Ok),
-                Err(Attempt::Differs) => {}
-                Err(Attempt::Outdated) => self.request.max_age = Some(Duration::ZERO),
-                Err(Attempt::Failed(failure))
+                Err(AttemptFailure::Differs) => {}
+                Err(AttemptFailure::Outdated) => self.request.max_age = Some(Duration::ZERO),
+                Err(AttemptFailure::Failed(failure))
                     if opened.has_moved(&failure) && retries.may_correct() =>
                 {
                     self.request.max_age = Some(Duration::ZERO);
                 }
-                Err(Attempt::Failed(failure))
+                Err(AttemptFailure::Failed(failure))
                     if is_draft_lost(&failure) && retries.may_correct() => {}
-                Err(Attempt::Failed(failure)) if self.may_be_outdated(&failure) => {
+                Err(AttemptFailure::Failed(failure)) if self.may_be_outdated(&failure) => {
                     if let Some(output) = &mut self.output {
                         output.restart();
                     }
                     self.request.max_age = Some(Duration::ZERO);
                 }
-                Err(Attempt::Failed(failure)) => {
+                Err(AttemptFailure::Failed(failure)) => {
                     let (asked, has_progressed) =
                         ((&opened.request.url, &opened), self.reached > before);
                     let verdict =
                         retries.after_failure(self.shared, asked, failure, has_progressed);
                     self.wait_out(verdict.await?).await?;
                 }
-                Err(Attempt::Lost(error)) => {
+                Err(AttemptFailure::Lost(error)) => {
                     let note = format!("{error}: continuing with another node");
                     retries.after_loss(error).await?;
                     self.progress.note(&note);
@@ -208,7 +208,7 @@ impl<'a> Session<'a> {
     }
 
     /// Waits for as long as the source has asked.
-    async fn wait_out(&self, pause: Option<Pause>) -> Result<(), Failure> {
+    async fn wait_out(&self, pause: Option<Pause>) -> Result<(), ExitError> {
         let Some(pause) = pause else {
             return Ok(());
         };
@@ -228,7 +228,7 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the request with its timeout reduced by the elapsed time.
-    fn remaining_request(&self) -> Result<Fetch, Failure> {
+    fn remaining_request(&self) -> Result<Fetch, ExitError> {
         let mut request = self.request.clone();
         if let Some(limit) = request.timeout {
             let passed = Clock::now().saturating_since(self.started);
@@ -238,7 +238,7 @@ impl<'a> Session<'a> {
         Ok(request)
     }
 
-    async fn open(&self, request: Fetch) -> Result<ReadyRequest, Failure> {
+    async fn open(&self, request: Fetch) -> Result<ReadyRequest, ExitError> {
         let opening = Box::pin(self.shared.preparer.open(request));
         self.stop
             .run_until_cancelled(opening)
@@ -246,7 +246,7 @@ impl<'a> Session<'a> {
             .ok_or_else(interrupted)?
     }
 
-    async fn unless_stopped_begin(&mut self, request: &Fetch) -> Result<ActiveDownload, Failure> {
+    async fn unless_stopped_begin(&mut self, request: &Fetch) -> Result<ActiveDownload, ExitError> {
         self.progress.waits_for_node();
         let stop = self.stop.clone();
         tokio::select! {
@@ -259,13 +259,13 @@ impl<'a> Session<'a> {
     async fn follow(
         &mut self,
         mut download: ActiveDownload,
-        retries: &mut Retries,
-    ) -> Result<(), Attempt> {
+        retries: &mut RetryBudget,
+    ) -> Result<(), AttemptFailure> {
         let mut file = None;
         loop {
             let event = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return Err(Attempt::Failed(interrupted())),
+                () = self.stop.cancelled() => return Err(AttemptFailure::Failed(interrupted())),
                 event = next_event(&mut download, &self.request.url, &self.progress) => event,
             };
             if let Some(placed) = download.take_placed()
@@ -279,7 +279,7 @@ impl<'a> Session<'a> {
                     let doubt = Box::pin(self.check_listed_length(&summary)).await?;
                     self.verify(file, summary.bytes)
                         .await
-                        .map_err(Attempt::Failed)?;
+                        .map_err(AttemptFailure::Failed)?;
                     let output = self.done(summary).await?;
                     self.report.set_saved(download.saved());
                     (self.report.has_parent, self.report.from_parent) = download.parent();
@@ -314,7 +314,8 @@ impl<'a> Session<'a> {
                     }
                     file = self.own_checksum().is_some().then(|| started.file.clone());
                     self.note_cluster().await;
-                    self.check_range(started.length).map_err(Attempt::Failed)?;
+                    self.check_range(started.length)
+                        .map_err(AttemptFailure::Failed)?;
                     let stamp = self.keep.as_ref().and_then(UpToDateCheck::stamp_to_put);
                     let start = move |output: &mut Output| {
                         output.stamp = stamp;
@@ -351,13 +352,13 @@ impl<'a> Session<'a> {
         &mut self,
         mut download: ActiveDownload,
         length: Option<u64>,
-    ) -> Result<(), Attempt> {
+    ) -> Result<(), AttemptFailure> {
         while self.keep.as_ref().is_some_and(|keep| keep.is_probing) {
             let event = next_event(&mut download, &self.request.url, &self.progress);
             match self.stop.run_until_cancelled(event).await {
-                None => return Err(Attempt::Failed(interrupted())),
+                None => return Err(AttemptFailure::Failed(interrupted())),
                 Some(Ok(GetEvent::Progress(_) | GetEvent::Started(_))) => {}
-                Some(Ok(GetEvent::Restarted)) => return Err(Attempt::Differs),
+                Some(Ok(GetEvent::Restarted)) => return Err(AttemptFailure::Differs),
                 Some(Ok(GetEvent::Done(summary))) => {
                     self.report.doubts(&summary);
                     self.report.confirmed_seconds_ago = download.confirmed_seconds_ago();
@@ -374,7 +375,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn advance(&mut self, progress: GetProgress) -> Result<(), Attempt> {
+    async fn advance(&mut self, progress: GetProgress) -> Result<(), AttemptFailure> {
         self.reached = self.reached.max(progress.done_bytes);
         self.report.progress(&progress);
         self.progress.show(&progress);
@@ -392,7 +393,7 @@ impl<'a> Session<'a> {
             .await
     }
 
-    async fn done(&mut self, summary: GetSummary) -> Result<Option<File>, Attempt> {
+    async fn done(&mut self, summary: GetSummary) -> Result<Option<File>, AttemptFailure> {
         let draft = self.output.as_mut().and_then(Output::draft);
         let is_quick = draft.is_some_and(|draft| draft.ends_without_sync());
         // `u64::MAX` selects a blocking thread, because finishing may sync the file.
@@ -412,10 +413,10 @@ impl<'a> Session<'a> {
         &mut self,
         end: u64,
         write: impl FnOnce(&mut Output) -> Result<T, OutputError> + Send + 'static,
-    ) -> Result<T, Attempt> {
+    ) -> Result<T, AttemptFailure> {
         // The output is missing only if an earlier write was abandoned.
         let Some(mut output) = self.output.take() else {
-            return Err(Attempt::Failed(interrupted()));
+            return Err(AttemptFailure::Failed(interrupted()));
         };
         let (output, outcome) = if output.is_slow(end) {
             let aside = spawn_blocking(move || {
@@ -424,13 +425,13 @@ impl<'a> Session<'a> {
             });
             aside
                 .await
-                .map_err(|error| Attempt::Failed(Failure::from(error)))?
+                .map_err(|error| AttemptFailure::Failed(ExitError::from(error)))?
         } else {
             let outcome = write(&mut output);
             (output, outcome)
         };
         self.output = Some(output);
-        outcome.map_err(|error| Attempt::Failed(unwritable(error)))
+        outcome.map_err(|error| AttemptFailure::Failed(unwritable(error)))
     }
 }
 
@@ -445,12 +446,12 @@ async fn next_event(
 }
 
 /// Maps an output error to its exit code.
-pub(super) fn unwritable(error: OutputError) -> Failure {
+pub(super) fn unwritable(error: OutputError) -> ExitError {
     let exit = match &error {
         OutputError::Changed => Exit::SourceFailed,
         OutputError::Write { source, .. } => exit_of(source.kind()),
     };
-    Failure::new(exit, error)
+    ExitError::new(exit, error)
 }
 
 pub(super) fn exit_of(kind: io::ErrorKind) -> Exit {

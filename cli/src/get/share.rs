@@ -24,7 +24,7 @@ use super::file::one_file;
 use super::output::{default_name, is_stdout, names_a_folder};
 use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 /// How long the lookup of a name is repeated, because the daemon may be restarting.
@@ -42,9 +42,9 @@ fn only_share(args: &GetArgs) -> Option<&Url> {
     (is_share && args.folder.input.is_none()).then_some(url)
 }
 
-pub(super) async fn command(args: &GetArgs) -> Result<Exit, Failure> {
+pub(super) async fn command(args: &GetArgs) -> Result<Exit, ExitError> {
     let needs_name = || {
-        Failure::usage(
+        ExitError::usage(
             "--watch follows one name, such as dfnode://team/model, into a file or folder",
         )
     };
@@ -82,7 +82,7 @@ async fn once(
     readings: &[SharePath],
     named: &SharePath,
     output: PathBuf,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let inside = &named.inside;
     match named.share.clone() {
         name @ (ShareTarget::Name(_) | ShareTarget::Labelled(..)) => {
@@ -117,8 +117,8 @@ async fn once(
 pub(super) async fn or_block(
     args: &GetArgs,
     url: &Url,
-    outcome: Result<Exit, Failure>,
-) -> Result<Exit, Failure> {
+    outcome: Result<Exit, ExitError>,
+) -> Result<Exit, ExitError> {
     if outcome.as_ref().is_err_and(|it| it.exit == Exit::NoSource)
         && let Some(address) = Address::of(url).filter(|it| it.key.is_none())
         && let Err(blocked) =
@@ -130,7 +130,7 @@ pub(super) async fn or_block(
     outcome
 }
 
-async fn look_up(args: &GetArgs, name: &ShareTarget) -> Result<Vec<ShareVersion>, Failure> {
+async fn look_up(args: &GetArgs, name: &ShareTarget) -> Result<Vec<ShareVersion>, ExitError> {
     let began = Instant::now();
     loop {
         match find(args, FindShare::Get(name.clone())).await {
@@ -141,17 +141,17 @@ async fn look_up(args: &GetArgs, name: &ShareTarget) -> Result<Vec<ShareVersion>
     }
 }
 
-async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, Failure> {
+async fn find(args: &GetArgs, request: FindShare) -> Result<Vec<ShareVersion>, ExitError> {
     daemon(args).await?.call(request).await
 }
 
-async fn daemon(args: &GetArgs) -> Result<DaemonClient, Failure> {
+async fn daemon(args: &GetArgs) -> Result<DaemonClient, ExitError> {
     let data = DataDirArgs {
         data: args.node.data.clone(),
     };
     let steer = DaemonClient::of_anybody(&data, args.node.config.as_deref()).await;
-    let no_daemon = |Failure { exit, error }| {
-        Failure::new(
+    let no_daemon = |ExitError { exit, error }| {
+        ExitError::new(
             exit,
             error.context(
                 "looking up a share by name needs a node that was started with `dfnode run`",
@@ -168,7 +168,7 @@ async fn download(
     inside: &Path,
     versions: &[ShareVersion],
     output: PathBuf,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let is_base = |it: &&ShareVersion| {
         it.is_here && it.address != address && it.address.is_folder == address.is_folder
     };
@@ -176,7 +176,7 @@ async fn download(
     let destination = Destination::new(output, args.output.is_none().into());
     let folder = &args.folder;
     if folder.hub_cache {
-        return Err(Failure::usage("--hub-cache needs an hf:// URL"));
+        return Err(ExitError::usage("--hub-cache needs an hf:// URL"));
     }
     if address.is_folder {
         return Box::pin(folder::download(
@@ -190,7 +190,7 @@ async fn download(
     }
     if !inside.as_os_str().is_empty() {
         let what = anyhow!("the share is one file, so it has no {}", inside.display());
-        return Err(Failure::new(Exit::NotFound, what));
+        return Err(ExitError::new(Exit::NotFound, what));
     }
     // A watcher's output may be an earlier version that was a folder.
     let destination = match only_share(args) {
@@ -205,7 +205,7 @@ async fn download(
     }
     if folder.recursive || !folder.include.is_empty() || !folder.exclude.is_empty() || path.is_dir()
     {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "this share is one file; give -o the name of a file, not of a folder, and no flag for folders",
         ));
     }

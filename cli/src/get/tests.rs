@@ -84,7 +84,7 @@ impl Host {
     }
 
     /// `dfnode get` of a URL; its output is [`Self::output`].
-    fn get(&self, words: &[&str]) -> JoinHandle<Result<Exit, Failure>> {
+    fn get(&self, words: &[&str]) -> JoinHandle<Result<Exit, ExitError>> {
         let (data, output) = (
             self.folder.path().display().to_string(),
             self.output().display().to_string(),
@@ -169,7 +169,7 @@ fn done() -> GetEvent {
     })
 }
 
-fn exit_of(outcome: Result<Exit, Failure>) -> Exit {
+fn exit_of(outcome: Result<Exit, ExitError>) -> Exit {
     outcome.unwrap_or_else(|failure| failure.exit)
 }
 

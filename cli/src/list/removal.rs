@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{count_files, view};
 use crate::args::{DataDirArgs, RmArgs};
 use crate::client::{DaemonClient, node};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::request::preparer::RequestPreparer;
 use crate::print;
 
@@ -36,7 +36,7 @@ pub(super) struct Removal {
 }
 
 /// Removes a task from the node, or from the cluster.
-pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal, Failure> {
+pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal, ExitError> {
     let cluster = args.cluster;
     if cluster && let Some(removal) = remove_everywhere(args, what.clone()).await? {
         // A node without a daemon knows no names.
@@ -84,7 +84,7 @@ pub(super) async fn remove_task(args: &RmArgs, what: TaskName) -> Result<Removal
 async fn remove_everywhere(
     args: &RmArgs,
     what: TaskName,
-) -> Result<Option<ClusterRemoval>, Failure> {
+) -> Result<Option<ClusterRemoval>, ExitError> {
     if args.key.access_key.is_some() {
         let (name, filter, tag) = match what {
             TaskName::Url { url, filter, tag } => (url.into(), filter, tag),
@@ -109,9 +109,9 @@ async fn remove_everywhere(
 }
 
 /// Removes all files of a target from the node, or from the cluster.
-pub(super) async fn remove_target(args: &RmArgs, target: &Target) -> Result<Removal, Failure> {
+pub(super) async fn remove_target(args: &RmArgs, target: &Target) -> Result<Removal, ExitError> {
     let too_old = || {
-        Failure::from(anyhow!(
+        ExitError::from(anyhow!(
             "this host's node is too old to look up {target}, or is the temporary node of a `dfnode get`; remove the ids that `dfnode tasks` shows"
         ))
     };
@@ -149,7 +149,7 @@ pub(super) async fn remove_here(
     args: &RmArgs,
     name: String,
     target: &Target,
-) -> Result<Option<Removal>, Failure> {
+) -> Result<Option<Removal>, ExitError> {
     let (_, mut client) = node(&args.data_dir).await?;
     let reply = match client.call(&RemoveTarget { name }).await? {
         Err(error) if error.kind == OpErrorKind::TooOld => return Ok(None),
@@ -161,7 +161,7 @@ pub(super) async fn remove_here(
         let what = anyhow!(
             "nothing that you may remove on this host matches {target}{hint}; `dfnode ls` lists what is cached"
         );
-        return Err(Failure::new(Exit::NotFound, what));
+        return Err(ExitError::new(Exit::NotFound, what));
     }
     let outcome = RemoveOutcome {
         task: NO_TASK,
@@ -184,7 +184,7 @@ pub(super) async fn remove_all(
     data_dir: &DataDirArgs,
     tasks: Vec<TaskId>,
     is_json: bool,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let (before, (_, mut client)) = (count_files(data_dir).await, node(data_dir).await?);
     let (mut removed, mut in_use, mut freed_bytes) = (0_u64, 0_u64, 0);
     for task in tasks {
@@ -220,7 +220,7 @@ pub(super) async fn remove_all(
     print::line(format!("freed {}; {left}", view::size(freed_bytes)))
 }
 
-fn failure(error: RemoveError) -> Failure {
+fn failure(error: RemoveError) -> ExitError {
     if error == RemoveError::InUse {
         return anyhow!("{error}; {PIN_ADVICE}").into();
     }
@@ -229,7 +229,7 @@ fn failure(error: RemoveError) -> Failure {
     } else {
         Exit::Other
     };
-    Failure::new(exit, error)
+    ExitError::new(exit, error)
 }
 
 /// Why a member may still have a copy, as a word for scripts and as text. `None` if it has none.
@@ -274,7 +274,7 @@ impl Removal {
     }
 
     /// Fails unless every host has confirmed. For a single file, scripts rely on success regardless.
-    pub(super) fn exit(&self) -> Result<Exit, Failure> {
+    pub(super) fn exit(&self) -> Result<Exit, ExitError> {
         let expected = self.report.iter().filter(|it| it.is_expected());
         let open = expected.clone().filter(|it| it.problem.is_some()).count();
         if open == 0 || self.outcome.task != NO_TASK {
@@ -285,7 +285,7 @@ impl Removal {
     }
 
     /// Fails if pins and downloads have kept all files.
-    fn unless_pinned(self) -> Result<Self, Failure> {
+    fn unless_pinned(self) -> Result<Self, ExitError> {
         if self.has_pinned() && !self.report.iter().any(HostRemoval::has_removed) {
             return Err(anyhow!(self.text()).into());
         }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::{env, fs};
 
 use clap::{Arg, Args as _, Command, CommandFactory as _};
-use dfnode_daemon::settings::{Scope, keys, keys_with};
+use dfnode_daemon::settings::{ReloadScope, keys, keys_with};
 
 use crate::args::{Cli, GetOptions};
 
@@ -121,7 +121,7 @@ fn settings() -> String {
     writeln!(
         page,
         "\n## Live settings\n\nA [reload](../book/configure.md#change-a-setting) applies these keys; the others need a restart:\n`{}`.",
-        keys_with(Scope::LiveOnHost).join("`, `")
+        keys_with(ReloadScope::LiveOnHost).join("`, `")
     )
     .unwrap();
     let get = GetOptions::augment_args(Command::new("get"));

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dfnode_engines::inspect::Survey;
-use dfnode_engines::pull::{Outcome, Puller};
+use dfnode_engines::inspect::HostInspector;
+use dfnode_engines::pull::{PullOutcome, Puller};
 use dfnode_engines::{Plan, probe, report};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -22,9 +22,9 @@ const AFTER_FAILURE: [Duration; 2] = [Duration::from_secs(2), Duration::from_min
 pub(super) struct PullTest {
     /// What the files said when the tests began.
     files: String,
-    running: Option<JoinHandle<Outcome>>,
+    running: Option<JoinHandle<PullOutcome>>,
     /// The last outcome, and when the next test is due.
-    last: Option<(Outcome, Instant)>,
+    last: Option<(PullOutcome, Instant)>,
     wait: Duration,
 }
 
@@ -32,7 +32,7 @@ impl PullTest {
     /// Adds the last outcome to `plan`, and starts a test if one is due. Returns `false` until there is an outcome.
     ///
     /// It does nothing unless containerd's socket is visible.
-    pub(super) async fn apply_to(&mut self, plan: &mut Plan, survey: &Survey) -> bool {
+    pub(super) async fn apply_to(&mut self, plan: &mut Plan, survey: &HostInspector) -> bool {
         let Some(socket) = plan.cri_socket(&survey.host) else {
             return true;
         };
@@ -45,9 +45,9 @@ impl PullTest {
         }
         if let Some(done) = self.running.take_if(|test| test.is_finished()) {
             let outcome = done.await;
-            self.record(outcome.unwrap_or_else(|error| Outcome::Unavailable(error.into())));
+            self.record(outcome.unwrap_or_else(|error| PullOutcome::Unavailable(error.into())));
         }
-        let is_due = |(_, due): &(Outcome, Instant)| *due <= Instant::now();
+        let is_due = |(_, due): &(PullOutcome, Instant)| *due <= Instant::now();
         if self.running.is_none() && self.last.as_ref().is_none_or(is_due) {
             self.running = Some(tokio::spawn(pull(socket, survey.proxy)));
         }
@@ -57,23 +57,27 @@ impl PullTest {
         self.last.is_some()
     }
 
-    fn record(&mut self, outcome: Outcome) {
+    fn record(&mut self, outcome: PullOutcome) {
         let [first, longest] = AFTER_FAILURE;
         self.wait = match outcome {
-            Outcome::Pulled | Outcome::Left(_) => AFTER_SUCCESS,
+            PullOutcome::Pulled | PullOutcome::Left(_) => AFTER_SUCCESS,
             _ if self.wait > longest => first,
-            Outcome::Failed(_) | Outcome::Unavailable(_) => (self.wait * 2).clamp(first, longest),
+            PullOutcome::Failed(_) | PullOutcome::Unavailable(_) => {
+                (self.wait * 2).clamp(first, longest)
+            }
         };
         self.last = Some((outcome, Instant::now() + self.wait));
     }
 }
 
-async fn pull(socket: PathBuf, proxy: SocketAddr) -> Outcome {
+async fn pull(socket: PathBuf, proxy: SocketAddr) -> PullOutcome {
     match spawn_blocking(move || probe::peer(proxy, TEST_REGISTRY)).await {
         Ok(Some(peer)) => {
             let image = test_image_name(TEST_REGISTRY, &peer);
             Puller::Cri(socket).test(&image).await
         }
-        Ok(None) | Err(_) => Outcome::Unavailable(io::Error::other("the node names no test image")),
+        Ok(None) | Err(_) => {
+            PullOutcome::Unavailable(io::Error::other("the node names no test image"))
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_engines::inspect::Survey;
+use dfnode_engines::inspect::HostInspector;
 use dfnode_engines::{Plan, apply, probe, report};
 use tokio::net::lookup_host;
 use tokio::runtime::Builder;
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::pull_test::PullTest;
 use crate::args::SetupArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::runtime::run_on;
 use crate::{print, signals};
 
@@ -25,9 +25,9 @@ const DNS_TIMEOUT: Duration = Duration::from_secs(7);
 /// Follows the node until a signal or an error, then takes back the changes that `write` made.
 pub(super) fn run(
     args: &SetupArgs,
-    survey: &Survey,
-    write: impl Fn() -> Result<(), Failure>,
-) -> Result<Exit, Failure> {
+    survey: &HostInspector,
+    write: impl Fn() -> Result<(), ExitError>,
+) -> Result<Exit, ExitError> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     run_on(runtime, async {
         let outcome = tokio::select! {
@@ -45,9 +45,9 @@ pub(super) fn run(
 /// Prints the verdict whenever it changes.
 async fn follow(
     args: &SetupArgs,
-    survey: &Survey,
-    write: impl Fn() -> Result<(), Failure>,
-) -> Result<Exit, Failure> {
+    survey: &HostInspector,
+    write: impl Fn() -> Result<(), ExitError>,
+) -> Result<Exit, ExitError> {
     let (mut was_healthy, mut printed) = (None, None);
     let mut test = PullTest::default();
     loop {

@@ -11,14 +11,14 @@ use super::format::{table_or, time};
 use crate::args::{AccessCommand, GrantedRole};
 use crate::client::{DaemonClient, read_key};
 use crate::config::absolute;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
 const KEPT: &str = "kept in your name";
 const STAYS_ADMIN: &str =
     "but the key keeps all rights until you remove it from `admin-key` on every host";
 
-pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
+pub(super) async fn command(command: AccessCommand) -> Result<Exit, ExitError> {
     match command {
         AccessCommand::NewKey { file } => new_key(&file),
         AccessCommand::ShowKey { file } => print::line(read_key(&file)?.public()),
@@ -31,7 +31,7 @@ pub(super) async fn command(command: AccessCommand) -> Result<Exit, Failure> {
         } => {
             // clap would repeat a secret that was given by mistake.
             let public_key = public_key.map(|text| text.parse()).transpose();
-            let public_key = public_key.map_err(|error| Failure::new(Exit::Usage, error))?;
+            let public_key = public_key.map_err(|error| ExitError::new(Exit::Usage, error))?;
             let role = match role {
                 GrantedRole::Preheater => Role::Preheater,
                 GrantedRole::Viewer => Role::Viewer,
@@ -92,11 +92,11 @@ fn lines(what: &str, entries: &[String]) -> String {
         .collect()
 }
 
-fn new_key(file: &Path) -> Result<Exit, Failure> {
+fn new_key(file: &Path) -> Result<Exit, ExitError> {
     let key = SecretKey::from_bytes(ambient::random_bytes());
     let created = private_file::create(&absolute(file), format!("{}\n", key.reveal()).as_bytes());
     if !created.with_context(|| format!("cannot write {}", file.display()))? {
-        return Err(Failure::usage(format!(
+        return Err(ExitError::usage(format!(
             "{} exists, and stays as it is; name another file",
             file.display()
         )));
@@ -104,7 +104,7 @@ fn new_key(file: &Path) -> Result<Exit, Failure> {
     print::line(key.public())
 }
 
-async fn list(steer: &DaemonClient) -> Result<Exit, Failure> {
+async fn list(steer: &DaemonClient) -> Result<Exit, ExitError> {
     let shown = steer.show(ListRoles {}, |keys| {
         if keys.iter().all(|key| key.role != Role::Admin.to_string()) {
             print::note("this host has no admin-key, so root on any member may do everything");

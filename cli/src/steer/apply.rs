@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::{jobs, located, login_for_tag, progress};
 use crate::args::{ApplyArgs, JobArgs};
 use crate::client::{self, DaemonClient};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{print, signals};
 
 /// The pauses of `--watch`, which begin anew after each change.
@@ -49,22 +49,23 @@ struct Applier<'a> {
     request: Apply,
     pins: &'a [JobArgs],
     /// The last start of each pin, by its position.
-    starts: BTreeMap<usize, Start>,
+    starts: BTreeMap<usize, PinStart>,
     /// The starts under way. Each gives its position, and a line for the user.
     running: FuturesUnordered<LocalBoxFuture<'a, (usize, Result<String, String>)>>,
     turns: &'a Semaphore,
 }
 
 #[derive(Default)]
-struct Start {
+struct PinStart {
     count: u32,
     /// `None` while it runs.
     ended: Option<Instant>,
     fault: Option<String>,
 }
 
-pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
-    let (mut request, pins) = file::read(&args.file).map_err(|it| Failure::new(Exit::Usage, it))?;
+pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, ExitError> {
+    let (mut request, pins) =
+        file::read(&args.file).map_err(|it| ExitError::new(Exit::Usage, it))?;
     if args.check {
         print::warnings(request.check(cluster_setting).unwrap_or_default());
         return print::line("the pins, blocks and settings are valid");
@@ -133,7 +134,7 @@ pub(super) async fn command(args: &ApplyArgs) -> Result<Exit, Failure> {
 
 impl Applier<'_> {
     /// Applies the file again and again, and prints each complaint once while it lasts.
-    async fn watch(&mut self) -> Result<Infallible, Failure> {
+    async fn watch(&mut self) -> Result<Infallible, ExitError> {
         let (mut told, mut was_applied, mut quiet_rounds) = (BTreeSet::new(), false, 0_u32);
         loop {
             let (outcome, mut pause) = match self.connect().await {
@@ -170,7 +171,7 @@ impl Applier<'_> {
     }
 
     /// Finds the node, once that has had the time to join its cluster.
-    async fn connect(&self) -> Result<DaemonClient, Failure> {
+    async fn connect(&self) -> Result<DaemonClient, ExitError> {
         let found = client::node(&self.args.data_dir).await;
         let (_, mut client) = found.map_err(|_| anyhow!("this host's node does not answer"))?;
         let steer = DaemonClient::new(&self.args.data_dir, &self.args.key, false).await?;
@@ -187,7 +188,7 @@ impl Applier<'_> {
     }
 
     /// Applies the file once, and prints the changes. It only queues the pins, so that a slow source holds up nothing else.
-    async fn apply(&mut self, steer: &DaemonClient) -> Result<Applied, Failure> {
+    async fn apply(&mut self, steer: &DaemonClient) -> Result<Applied, ExitError> {
         steer.check_trust()?;
         self.request.failing_pins = self.args.watch.then(|| self.faults().count() as u64);
         let done = steer.call(self.request.clone()).await?;
@@ -222,7 +223,7 @@ impl Applier<'_> {
     }
 
     /// Takes the outcome of a start.
-    fn note(&mut self, index: usize, outcome: Result<String, String>) -> Result<(), Failure> {
+    fn note(&mut self, index: usize, outcome: Result<String, String>) -> Result<(), ExitError> {
         if let Ok(line) = &outcome {
             print::line(line)?;
         }

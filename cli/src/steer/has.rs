@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::logins::with_advice;
 use crate::args::SteerArgs;
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{get, print};
 
 /// The pauses between the questions of `--wait`.
@@ -24,8 +24,8 @@ pub(super) async fn command(
     name: String,
     waits: bool,
     common: &SteerArgs,
-) -> Result<Exit, Failure> {
-    let target: Target = name.parse().map_err(Failure::usage)?;
+) -> Result<Exit, ExitError> {
+    let target: Target = name.parse().map_err(ExitError::usage)?;
     let shown = name
         .parse()
         .map_or_else(|_| target.to_string(), |id: u32| format!("job {id}"));
@@ -82,7 +82,7 @@ async fn ask(
     found: &mut Option<StoredLogin>,
     is_offline: bool,
     common: &SteerArgs,
-) -> Result<HasReply, Failure> {
+) -> Result<HasReply, ExitError> {
     let (steer, none) = (DaemonClient::of(common).await?, StoredLogin::default());
     let stored = match name.parse() {
         Ok(Target::Image(image)) if steer.check_trust().is_ok() => match found {

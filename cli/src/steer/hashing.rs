@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::progress::{Lines, clear, redraw};
+use super::progress::{ProgressStyle, clear, redraw};
 use crate::list::view::size;
 use crate::print;
 
@@ -24,20 +24,20 @@ const REDRAW_PERIOD: Duration = Duration::from_millis(250);
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Prints the progress until it is dropped.
-pub(super) struct Meter {
-    count: Arc<Mutex<Count>>,
+pub(super) struct ProgressPrinter {
+    count: Arc<Mutex<HashedBytes>>,
     printer: Option<(SyncSender<()>, JoinHandle<()>)>,
 }
 
 #[derive(Default)]
-struct Count {
+struct HashedBytes {
     finished: u64,
     open: Vec<Arc<File>>,
 }
 
-impl Meter {
+impl ProgressPrinter {
     pub(super) fn start(total: u64) -> Self {
-        let count = Arc::<Mutex<Count>>::default();
+        let count = Arc::<Mutex<HashedBytes>>::default();
         let printer = (total >= MIN_BYTES).then(|| {
             let (stop, stopped) = sync_channel(0);
             let count = Arc::clone(&count);
@@ -63,13 +63,13 @@ impl Meter {
     /// Prints a line that stays.
     pub(super) fn note(&self, line: &str) {
         if self.printer.is_some() {
-            clear(Lines::of_people());
+            clear(ProgressStyle::of_people());
         }
         print::note(line);
     }
 }
 
-impl Drop for Meter {
+impl Drop for ProgressPrinter {
     fn drop(&mut self) {
         if let Some((stop, printer)) = self.printer.take() {
             drop(stop);
@@ -78,7 +78,7 @@ impl Drop for Meter {
     }
 }
 
-impl Count {
+impl HashedBytes {
     fn line(&self, total: u64) -> String {
         let offsets = self
             .open
@@ -94,11 +94,11 @@ impl Count {
     }
 }
 
-fn show(count: &Mutex<Count>, total: u64, stopped: &Receiver<()>) {
-    let (lines, mut pause) = (Lines::of_people(), FIRST_PAUSE);
+fn show(count: &Mutex<HashedBytes>, total: u64, stopped: &Receiver<()>) {
+    let (lines, mut pause) = (ProgressStyle::of_people(), FIRST_PAUSE);
     while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
         let line = count.lock().line(total);
-        pause = if lines == Lines::Terminal {
+        pause = if lines == ProgressStyle::Terminal {
             redraw(&line);
             REDRAW_PERIOD
         } else {
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_file_counts_once_by_its_offset() {
-        let (meter, mut file) = (Meter::start(0), tempfile::tempfile().unwrap());
+        let (meter, mut file) = (ProgressPrinter::start(0), tempfile::tempfile().unwrap());
         let followed = meter.follow(file.try_clone().unwrap());
         file.write_all(&[0; 50]).unwrap();
         assert_eq!(meter.count.lock().line(200), "hashed 50 B of 200 B, 25 %");

@@ -5,14 +5,14 @@ use dfnode_cluster::commands::WithKey;
 use dfnode_cluster::commands::access::ListRoles;
 use dfnode_cluster::jobs::{CancelJob, JobView, ListJobs, ShowJob, StartJob};
 use dfnode_cluster::shares::ListShares;
-use dfnode_node::ops::{Meaning, Operation};
+use dfnode_node::ops::{Operation, StaleResolution};
 
 use super::format::{table_or, time};
 use super::logins::Logins;
 use super::{located, progress, share};
 use crate::args::{JobArgs, JobsArgs, PinArgs};
 use crate::client::{DaemonClient, warn_of_old_hosts};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::list::view::size;
 use crate::print;
 
@@ -46,7 +46,7 @@ pub(super) async fn submit<C>(
     args: &JobArgs,
     bare: &StartJob,
     wrap: impl Fn(StartJob) -> C,
-) -> Result<(JobView, Logins), Failure>
+) -> Result<(JobView, Logins), ExitError>
 where
     WithKey<C>: Operation<Reply = Result<JobView, Error>>,
 {
@@ -88,7 +88,7 @@ where
 }
 
 /// Starts a preheat or a pin.
-pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, Failure> {
+pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(&args.common).await?;
     let bare = request(args, pin);
     let (job, logins) = submit::<StartJob>(&steer, args, &bare, |job| job).await?;
@@ -116,7 +116,7 @@ pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, 
     ))
 }
 
-pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
+pub(super) async fn command(args: JobsArgs) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(&args.common).await?;
     let job = match args.job {
         Some(job) => Some(Box::pin(located(job)).await),
@@ -139,7 +139,7 @@ pub(super) async fn command(args: JobsArgs) -> Result<Exit, Failure> {
 }
 
 /// The jobs that this user may see, and whether those are all.
-async fn visible(steer: &DaemonClient) -> Result<(Vec<JobView>, bool), Failure> {
+async fn visible(steer: &DaemonClient) -> Result<(Vec<JobView>, bool), ExitError> {
     let jobs = steer.call(ListJobs {}).await?;
     // The list of roles needs the same right as the other jobs.
     let is_all = steer.call(ListRoles {}).await.is_ok();
@@ -152,7 +152,7 @@ async fn visible(steer: &DaemonClient) -> Result<(Vec<JobView>, bool), Failure> 
 }
 
 /// Prints the jobs and shares with this name, or all.
-async fn show(steer: &DaemonClient, name: Option<String>) -> Result<Exit, Failure> {
+async fn show(steer: &DaemonClient, name: Option<String>) -> Result<Exit, ExitError> {
     let jobs = match name.clone() {
         Some(job) => steer
             .call(ShowJob { job })
@@ -192,7 +192,7 @@ fn list(jobs: &[JobView], is_all: bool) -> String {
             format!("{}/{}", job.ready, job.wanted),
         );
         let version = job.names.first().and_then(|name| job.versions.get(name));
-        let version = version.map_or_default(|it| format!(" ({})", Meaning::shown(it)));
+        let version = version.map_or_default(|it| format!(" ({})", StaleResolution::shown(it)));
         let mark = if job.unconfirmed { ", unconfirmed" } else { "" };
         let what = format!("{} on {}{version}{mark}", progress::name(job), job.place);
         [

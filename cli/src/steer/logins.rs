@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::anyhow;
 use dfnode_base::locality::is_name_of_host;
 use dfnode_cluster::Error;
-use dfnode_cluster::jobs::Prepared;
+use dfnode_cluster::jobs::AuthorizedName;
 use dfnode_content::Target;
 use dfnode_content::image::{ImageName, RegistryLogin, StoredLogin};
 use dfnode_node::get::GetError;
@@ -14,7 +14,7 @@ use url::Url;
 
 use crate::args::JobArgs;
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::request::preparer::{ReadyRequest, quoted};
 use crate::{get, print, value_parsers};
 
@@ -25,7 +25,7 @@ pub(super) struct Logins {
 }
 
 impl Logins {
-    pub(super) async fn find(args: &JobArgs) -> Result<Self, Failure> {
+    pub(super) async fn find(args: &JobArgs) -> Result<Self, ExitError> {
         let (mut images, mut names, mut urls) = (BTreeMap::new(), Vec::new(), Vec::new());
         for name in &args.names {
             let target: Target = name.parse().map_err(|error| no_target(name, error))?;
@@ -45,12 +45,13 @@ impl Logins {
         Ok(Self { images, urls })
     }
 
-    pub(super) fn prepared(&self) -> BTreeMap<String, Prepared> {
+    pub(super) fn prepared(&self) -> BTreeMap<String, AuthorizedName> {
         let images = self.images.iter();
         let images =
-            images.map(|(name, (_, it))| (name.clone(), Prepared::Image(it.login.clone())));
+            images.map(|(name, (_, it))| (name.clone(), AuthorizedName::Image(it.login.clone())));
         let urls = self.urls.iter();
-        let urls = urls.map(|(name, it)| (name.clone(), Prepared::Url(it.request.clone().into())));
+        let urls =
+            urls.map(|(name, it)| (name.clone(), AuthorizedName::Url(it.request.clone().into())));
         images.chain(urls).collect()
     }
 
@@ -61,7 +62,7 @@ impl Logins {
     }
 
     /// Corrects the requests after a failure. Returns whether any has changed.
-    pub(super) fn adapt_to(&mut self, failure: &Failure) -> Result<bool, Failure> {
+    pub(super) fn adapt_to(&mut self, failure: &ExitError) -> Result<bool, ExitError> {
         let mut has_changed = false;
         for opened in self.urls.values_mut() {
             has_changed |= opened.adapt_to(failure)?;
@@ -91,10 +92,10 @@ impl Logins {
     }
 
     /// Adds the source's reason and advice to a failure.
-    pub(super) async fn explain(&self, steer: &DaemonClient, mut failure: Failure) -> Failure {
+    pub(super) async fn explain(&self, steer: &DaemonClient, mut failure: ExitError) -> ExitError {
         let reason = Box::pin(self.reason(steer, &failure.error.to_string())).await;
-        let with_reason = |failure: Failure| match &reason {
-            Some(reason) => Failure::new(
+        let with_reason = |failure: ExitError| match &reason {
+            Some(reason) => ExitError::new(
                 failure.exit,
                 anyhow!("{:#}{}", failure.error, quoted(reason)),
             ),
@@ -120,12 +121,12 @@ impl Logins {
         };
         let hub = Box::pin(async { steer.detail(&opened.hub_question()?).await }).await;
         let explained = opened.explain(error.into(), reason, hub).await.error;
-        Failure::new(failure.exit, explained.context(name))
+        ExitError::new(failure.exit, explained.context(name))
     }
 }
 
 /// Adds to a registry's refusal which login was used, or why none. Some registries call a private image missing.
-pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
+pub(super) fn with_advice(failure: ExitError, stored: &StoredLogin) -> ExitError {
     let (is_relevant, for_files) = match failure.error.downcast_ref() {
         Some(Error::Source(_, GetError::SourceRefused { .. })) => (true, ""),
         Some(Error::Source(_, GetError::NotFound)) => (
@@ -143,7 +144,7 @@ pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
     } else {
         ""
     };
-    Failure::new(
+    ExitError::new(
         failure.exit,
         anyhow!(
             "{:#}{for_files}; {}{for_pods}",
@@ -153,16 +154,17 @@ pub(super) fn with_advice(failure: Failure, stored: &StoredLogin) -> Failure {
     )
 }
 
-fn no_target(name: &str, error: String) -> Failure {
-    Failure::usage(if Path::new(name).exists() {
+fn no_target(name: &str, error: String) -> ExitError {
+    ExitError::usage(if Path::new(name).exists() {
         format!("that is a path on this host; `dfnode share {name}` offers it to the others")
     } else {
         error
     })
 }
 
-fn url_of(name: &str, is_folder: bool) -> Result<Url, Failure> {
-    let url = value_parsers::source_url(name).map_err(|error| Failure::usage(error.to_string()))?;
+fn url_of(name: &str, is_folder: bool) -> Result<Url, ExitError> {
+    let url =
+        value_parsers::source_url(name).map_err(|error| ExitError::usage(error.to_string()))?;
     let is_loopback =
         |host: &str| is_name_of_host(host) || host.starts_with("127.") || host == "[::1]";
     if url.host_str().is_some_and(is_loopback) {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::format::{table_or, time};
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::list::view::size;
 use crate::{print, signals};
 
@@ -152,14 +152,14 @@ pub(super) fn details(job: &JobView) -> String {
 
 /// How progress is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lines {
+pub(super) enum ProgressStyle {
     /// Each replaces the last.
     Terminal,
     Plain,
     Json,
 }
 
-impl Lines {
+impl ProgressStyle {
     pub(super) fn of_people() -> Self {
         if std::io::stderr().is_terminal() {
             Self::Terminal
@@ -170,13 +170,13 @@ impl Lines {
 }
 
 /// Shows the progress until the job has come to rest. With `--json` that is one object on each line.
-pub(super) async fn wait(steer: &DaemonClient, job: JobView) -> Result<Exit, Failure> {
+pub(super) async fn wait(steer: &DaemonClient, job: JobView) -> Result<Exit, ExitError> {
     let (id, ended_unix_ms) = (job.id, job.ended_unix_ms);
     let was_unconfirmed = job.unconfirmed;
     let lines = if steer.is_json {
-        Lines::Json
+        ProgressStyle::Json
     } else {
-        Lines::of_people()
+        ProgressStyle::of_people()
     };
     let show = async || {
         let job = id.to_string();
@@ -189,14 +189,14 @@ pub(super) async fn wait(steer: &DaemonClient, job: JobView) -> Result<Exit, Fai
                 "cannot ask this host's node about job {id} any more: {:#}; {advice}",
                 it.error
             );
-            Failure::new(it.exit, error)
+            ExitError::new(it.exit, error)
         })
     };
     let job = tokio::select! {
         outcome = follow(job, show, lines) => outcome?,
         () = signals::shutdown_requested() => {
             clear(lines);
-            return Err(Failure::new(Exit::Interrupted, anyhow!("the job goes on; `dfnode jobs {id} --cancel` ends it")));
+            return Err(ExitError::new(Exit::Interrupted, anyhow!("the job goes on; `dfnode jobs {id} --cancel` ends it")));
         }
     };
     if !was_unconfirmed {
@@ -221,22 +221,22 @@ pub(super) async fn wait(steer: &DaemonClient, job: JobView) -> Result<Exit, Fai
 /// Shows what `ask` returns, until the job no longer runs.
 pub(super) async fn follow(
     mut job: JobView,
-    ask: impl AsyncFn() -> Result<JobView, Failure>,
-    lines: Lines,
-) -> Result<JobView, Failure> {
+    ask: impl AsyncFn() -> Result<JobView, ExitError>,
+    lines: ProgressStyle,
+) -> Result<JobView, ExitError> {
     let mut due = Instant::now();
     while job.state == JobState::Running {
         if due <= Instant::now() {
-            let period = if lines == Lines::Plain {
+            let period = if lines == ProgressStyle::Plain {
                 LINE_PERIOD
             } else {
                 REDRAW_PERIOD
             };
             due = Instant::now() + period;
             match lines {
-                Lines::Json => _ = print::line(serde_json::to_string(&job)?)?,
-                Lines::Terminal => redraw(&summary(&job)),
-                Lines::Plain => print::note(summary(&job)),
+                ProgressStyle::Json => _ = print::line(serde_json::to_string(&job)?)?,
+                ProgressStyle::Terminal => redraw(&summary(&job)),
+                ProgressStyle::Plain => print::note(summary(&job)),
             }
         }
         sleep(POLL_PERIOD).await;
@@ -251,8 +251,8 @@ pub(super) fn redraw(line: &str) {
     print::to_stderr(&format!("\r\x1b[?7l{line}\x1b[K\x1b[?7h"));
 }
 
-pub(super) fn clear(lines: Lines) {
-    if lines == Lines::Terminal {
+pub(super) fn clear(lines: ProgressStyle) {
+    if lines == ProgressStyle::Terminal {
         print::to_stderr("\r\x1b[K");
     }
 }

@@ -10,12 +10,14 @@ use crate::args::{SettingArgs, SteerArgs};
 use crate::client::{DaemonClient, node_of, warn_of_old_hosts};
 use crate::config::Settings;
 use crate::data_dir::{DataDir, connect_if_trusted};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::print;
 
-pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
+pub(crate) async fn set(args: SettingArgs) -> Result<Exit, ExitError> {
     let Some((key, value)) = only_setting(&args)?.split_once('=') else {
-        return Err(Failure::usage("write KEY=VALUE, such as total-limit=100M"));
+        return Err(ExitError::usage(
+            "write KEY=VALUE, such as total-limit=100M",
+        ));
     };
     let (key, value) = (key.trim().to_owned(), value.trim().to_owned());
     let (steer, zone) = (steer_of(&args).await?, args.zone);
@@ -34,7 +36,7 @@ pub(crate) async fn set(args: SettingArgs) -> Result<Exit, Failure> {
     shown
 }
 
-pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {
+pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, ExitError> {
     let request = UnsetSetting {
         key: only_setting(&args)?.to_owned(),
         zone: args.zone.clone(),
@@ -43,7 +45,7 @@ pub(crate) async fn unset(args: SettingArgs) -> Result<Exit, Failure> {
 }
 
 /// Finds the daemon, whose folder `--config` may name.
-async fn steer_of(args: &SettingArgs) -> Result<DaemonClient, Failure> {
+async fn steer_of(args: &SettingArgs) -> Result<DaemonClient, ExitError> {
     let mut common = args.common.clone();
     if let Some(config) = args.config.as_deref() {
         let (found, _) = node_of(&common.data_dir, Some(config)).await?;
@@ -52,14 +54,14 @@ async fn steer_of(args: &SettingArgs) -> Result<DaemonClient, Failure> {
     DaemonClient::of(&common).await
 }
 
-fn only_setting(args: &SettingArgs) -> Result<&str, Failure> {
+fn only_setting(args: &SettingArgs) -> Result<&str, ExitError> {
     match args.settings.as_slice() {
         [setting] => Ok(setting),
-        _ => Err(Failure::usage("--cluster takes one setting at a time")),
+        _ => Err(ExitError::usage("--cluster takes one setting at a time")),
     }
 }
 
-pub(crate) async fn list(args: SteerArgs) -> Result<Exit, Failure> {
+pub(crate) async fn list(args: SteerArgs) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(&args).await?;
     let shown = steer.show(ListSettings {}, |settings| {
         let rows = settings.iter().map(|it| {

@@ -8,7 +8,7 @@ use super::names::shorten;
 const INDENT: usize = 11;
 
 /// Some whole lines of a page.
-pub(super) enum Part {
+pub(super) enum ScreenSection {
     /// Sentences, which go on in the next row.
     Prose(String),
     /// Columns, which end at the edge.
@@ -17,7 +17,7 @@ pub(super) enum Part {
     Names(String),
 }
 
-impl Part {
+impl ScreenSection {
     pub(super) fn text(&self) -> &str {
         let (Self::Prose(text) | Self::Table(text) | Self::Names(text)) = self;
         text
@@ -25,16 +25,22 @@ impl Part {
 }
 
 /// Overwrites the screen with as much of `page` as fits above a line that names the key to quit.
-pub(super) fn screen(page: &[Part], quit_key: &str, (columns, rows): (u16, u16)) -> String {
+pub(super) fn screen(
+    page: &[ScreenSection],
+    quit_key: &str,
+    (columns, rows): (u16, u16),
+) -> String {
     // Erasing the rest of a full row would take its last character.
     let [width, height] = [columns, rows].map(|it| usize::from(it).saturating_sub(1).max(2));
     let mut lines = Vec::new();
     for part in page {
         for line in part.text().lines() {
             match part {
-                Part::Prose(_) => wrap(line, width, &mut lines),
-                Part::Table(_) => lines.push(cut(line, width)),
-                Part::Names(table) => lines.push(cut(&with_short_name(line, table, width), width)),
+                ScreenSection::Prose(_) => wrap(line, width, &mut lines),
+                ScreenSection::Table(_) => lines.push(cut(line, width)),
+                ScreenSection::Names(table) => {
+                    lines.push(cut(&with_short_name(line, table, width), width));
+                }
             }
         }
     }
@@ -106,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_table_neither_wraps_nor_scrolls() {
-        let page = [Part::Table("abcdef\n日本語\nc\n".to_owned())];
+        let page = [ScreenSection::Table("abcdef\n日本語\nc\n".to_owned())];
         assert_eq!(
             screen(&page, "q", (6, 3)),
             "\x1b[Habcd…\x1b[K\n日本…\x1b[K\nq qu…\x1b[J"

@@ -10,11 +10,11 @@ use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
 
 use super::keyboard::Keyboard;
-use super::screen::{Part, screen};
+use super::screen::{ScreenSection, screen};
 use super::{download, line, overview, rate};
 use crate::args::SteerArgs;
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::{print, signals};
 
 const ENTER_SCREEN: &str = "\x1b[?1049h";
@@ -27,14 +27,14 @@ const DEFAULT_SIZE: (u16, u16) = (80, 24);
 const STEPS: usize = 48;
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(args: &SteerArgs) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(args).await?;
     if args.json {
         return print::json(&steer.call(ShowCluster::default()).await?);
     }
     let first = Box::pin(page(&steer)).await?;
     if !stdout().is_terminal() || std::env::var_os("TERM").is_some_and(|kind| kind == "dumb") {
-        return print::text(&first.0.iter().map(Part::text).collect::<String>());
+        return print::text(&first.0.iter().map(ScreenSection::text).collect::<String>());
     }
     let keyboard = Keyboard::of_stdin();
     let outcome = tokio::select! {
@@ -51,8 +51,8 @@ pub(super) async fn run(args: &SteerArgs) -> Result<Exit, Failure> {
 async fn watch(
     steer: &DaemonClient,
     keyboard: &Keyboard,
-    (mut parts, mut pause): (Vec<Part>, Duration),
-) -> Result<Exit, Failure> {
+    (mut parts, mut pause): (Vec<ScreenSection>, Duration),
+) -> Result<Exit, ExitError> {
     print::text(ENTER_SCREEN)?;
     loop {
         let size = tcgetwinsize(stdout())
@@ -66,23 +66,23 @@ async fn watch(
             size.unwrap_or(DEFAULT_SIZE),
         ))?;
         sleep(pause).await;
-        let gone = |failure: Failure| {
+        let gone = |failure: ExitError| {
             let why = format!("this host's node does not answer: {:#}", failure.error);
-            (vec![Part::Prose(why)], RETRY)
+            (vec![ScreenSection::Prose(why)], RETRY)
         };
         (parts, pause) = Box::pin(page(steer)).await.unwrap_or_else(gone);
     }
 }
 
 /// The page, and how long it is good.
-async fn page(steer: &DaemonClient) -> Result<(Vec<Part>, Duration), Failure> {
+async fn page(steer: &DaemonClient) -> Result<(Vec<ScreenSection>, Duration), ExitError> {
     let cluster = steer.call(ShowCluster::default()).await?;
     let mut parts = vec![
-        Part::Prose(overview::summary(&cluster)),
-        Part::Table(history(&cluster.traffic)),
+        ScreenSection::Prose(overview::summary(&cluster)),
+        ScreenSection::Table(history(&cluster.traffic)),
     ];
     if !cluster.downloads.is_empty() {
-        parts.push(Part::Names(format!(
+        parts.push(ScreenSection::Names(format!(
             "\n{}",
             download::list(&cluster.downloads)
         )));
@@ -95,8 +95,8 @@ async fn page(steer: &DaemonClient) -> Result<(Vec<Part>, Duration), Failure> {
         let name = first.subject.id.to_string();
         if let Ok(explained) = steer.call(ExplainDownload { name, host: None }).await {
             let (title, why) = (first.subject.title(), &explained.download.explanation);
-            parts.push(Part::Prose(format!("\n{title}\n{why}\n")));
-            parts.push(Part::Table(download::map(&explained)));
+            parts.push(ScreenSection::Prose(format!("\n{title}\n{why}\n")));
+            parts.push(ScreenSection::Table(download::map(&explained)));
         }
     }
     Ok((parts, Duration::from_millis(cluster.asked.refresh_ms)))

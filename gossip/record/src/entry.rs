@@ -21,7 +21,7 @@ const CHILD_MARK: char = '#';
 
 /// An entry before it is signed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Draft {
+pub struct UnsignedEntry {
     /// What the entry is about.
     pub key: String,
     /// The higher one wins. It is the writer's time in milliseconds since 1970, or the last number plus one.
@@ -42,7 +42,7 @@ pub struct Draft {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// What is signed.
-    pub body: Draft,
+    pub body: UnsignedEntry,
     /// The signer.
     pub author: PublicKey,
     signature: String,
@@ -53,7 +53,7 @@ pub fn child_key(parent: &str, name: &str) -> String {
     format!("{parent}{CHILD_MARK}{name}")
 }
 
-impl Draft {
+impl UnsignedEntry {
     /// Signs it.
     pub fn sign(self, signer: &(impl Signer + ?Sized)) -> Arc<Entry> {
         let author = signer.public();
@@ -93,7 +93,7 @@ impl Draft {
 impl Entry {
     /// Whether the entry is within all limits. Grants sort first, so that a page has them before what they allow.
     pub(crate) fn is_well_formed(&self) -> bool {
-        let Draft {
+        let UnsignedEntry {
             key,
             number,
             value,
@@ -121,7 +121,7 @@ impl Entry {
 
     /// About what it takes in memory, on disk and in a message.
     pub(crate) fn size(&self) -> usize {
-        let Draft {
+        let UnsignedEntry {
             key, value, via, ..
         } = &self.body;
         OVERHEAD_BYTES + key.len() + via.len() + value.as_ref().map_or(0, String::len)

@@ -16,8 +16,8 @@ mod roles;
 mod spreader;
 
 pub use budget::Budget;
-pub use entry::{Draft, Entry, MAX_VALUE_BYTES, child_key};
+pub use entry::{Entry, MAX_VALUE_BYTES, UnsignedEntry, child_key};
 pub use keys::{ParseKeyError, PublicKey, SecretKey, Signer};
-pub use record::{Applied, Hash, Page, Pull, Record, Refusal};
+pub use record::{Applied, Hash, PullReply, PullRequest, Record, Refusal};
 pub use roles::{GRANT_PREFIX, Grant, JOB_PREFIX, PREHEATER_IDS, Role, SHARE_PREFIX, shares_of};
-pub use spreader::{Hint, Output, Spreader};
+pub use spreader::{Output, RecordHash, Spreader};

@@ -29,7 +29,7 @@ pub type Hash = [u8; 16];
 #[derive(Debug, Clone)]
 pub struct Record {
     admins: BTreeSet<PublicKey>,
-    entries: BTreeMap<String, Held>,
+    entries: BTreeMap<String, StoredEntry>,
     /// Entries that were valid and may be again, with why they are not. They have no effect, and are not replicated.
     aside: BTreeMap<String, (Arc<Entry>, Refusal)>,
     /// For each bucket, the XOR of its entries' hashes.
@@ -41,7 +41,7 @@ pub struct Record {
 }
 
 #[derive(Debug, Clone)]
-struct Held {
+struct StoredEntry {
     entry: Arc<Entry>,
     hash: u64,
     bucket: usize,
@@ -84,15 +84,15 @@ pub struct Applied {
 
 /// Asks for the entries of the buckets that differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pull {
+pub struct PullRequest {
     digest: Vec<u64>,
     /// The last key of the previous page.
     after: Option<String>,
 }
 
-/// The reply to a [`Pull`], in the order of keys.
+/// The reply to a [`PullRequest`], in the order of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Page {
+pub struct PullReply {
     /// The entries.
     pub entries: Vec<Arc<Entry>>,
     pub(crate) has_more: bool,
@@ -279,19 +279,19 @@ impl Record {
     }
 
     /// The request for what another record has after this key.
-    pub fn pull(&self, after: Option<String>) -> Pull {
+    pub fn pull(&self, after: Option<String>) -> PullRequest {
         let digest = self.digest.clone();
-        Pull { digest, after }
+        PullRequest { digest, after }
     }
 
     /// Answers a member's request.
-    pub fn page(&self, pull: &Pull) -> Page {
+    pub fn page(&self, pull: &PullRequest) -> PullReply {
         let start = pull
             .after
             .as_deref()
             .map_or(Bound::Unbounded, Bound::Excluded);
         let differs =
-            |held: &&Held| pull.digest.get(held.bucket) != Some(&self.digest[held.bucket]);
+            |held: &&StoredEntry| pull.digest.get(held.bucket) != Some(&self.digest[held.bucket]);
         let later = self.entries.range::<str, _>((start, Bound::Unbounded));
         let mut later = later.map(|(_, held)| held).filter(differs).peekable();
         let (mut entries, mut bytes) = (Vec::new(), 0);
@@ -299,7 +299,7 @@ impl Record {
             bytes += held.entry.size();
             entries.push(Arc::clone(&held.entry));
         }
-        Page {
+        PullReply {
             entries,
             has_more: later.peek().is_some(),
             hash: self.hash(),
@@ -377,7 +377,7 @@ impl Record {
         *bytes += entry.size();
         if let Some(old) = self.entries.insert(
             key,
-            Held {
+            StoredEntry {
                 entry,
                 hash,
                 bucket,

@@ -86,11 +86,11 @@ struct StoredGrant {
     expires: Option<u64>,
     is_revoked: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    preheater: Option<Term>,
+    preheater: Option<GrantExpiry>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Term {
+struct GrantExpiry {
     expires: Option<u64>,
 }
 
@@ -104,7 +104,7 @@ impl From<Grant> for StoredGrant {
         }: Grant,
     ) -> Self {
         let (role, expires, preheater) = if role == Role::Preheater {
-            (Role::Viewer, Some(0), Some(Term { expires }))
+            (Role::Viewer, Some(0), Some(GrantExpiry { expires }))
         } else {
             (role, expires, None)
         };

@@ -11,7 +11,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::record::{Hash, Page, Pull, Record};
+use crate::record::{Hash, PullReply, PullRequest, Record};
 
 /// How many members get each round of hints after a change.
 const FANOUT: usize = 3;
@@ -32,13 +32,13 @@ const MAX_KNOWN: usize = 64;
 
 /// A record's hash, as it travels in a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hint {
+pub struct RecordHash {
     hash: Hash,
     /// A reply is never replied to.
     is_reply: bool,
 }
 
-impl Hint {
+impl RecordHash {
     /// Its bytes.
     pub fn encode(self) -> Vec<u8> {
         [&[u8::from(self.is_reply)], &self.hash[..]].concat()
@@ -58,9 +58,9 @@ impl Hint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send a hint, which may be lost.
-    Hint(PeerId, Hint),
+    Hint(PeerId, RecordHash),
     /// Ask a member for a page, apply its entries, and call [`Spreader::handle_page`], also after a failure.
-    Pull(PeerId, Pull),
+    Pull(PeerId, PullRequest),
 }
 
 /// One node's part in spreading the record.
@@ -107,7 +107,7 @@ impl Spreader {
             return;
         }
         let count = if self.rounds_left > 0 { FANOUT } else { 1 };
-        let hint = Hint {
+        let hint = RecordHash {
             hash: self.hash,
             is_reply: false,
         };
@@ -146,7 +146,7 @@ impl Spreader {
     }
 
     /// Handles a member's hint.
-    pub fn handle_hint(&mut self, now: Now, record: &Record, from: PeerId, hint: Hint) {
+    pub fn handle_hint(&mut self, now: Now, record: &Record, from: PeerId, hint: RecordHash) {
         if hint.hash == self.hash {
             return;
         }
@@ -169,7 +169,13 @@ impl Spreader {
     }
 
     /// Handles the end of an [`Output::Pull`], after its entries were applied.
-    pub fn handle_page(&mut self, now: Now, record: &Record, from: PeerId, page: Option<&Page>) {
+    pub fn handle_page(
+        &mut self,
+        now: Now,
+        record: &Record,
+        from: PeerId,
+        page: Option<&PullReply>,
+    ) {
         self.handle_record(now, record);
         let (Some((_, pages, first)), Some(page)) = (self.pulls.remove(&from), page) else {
             return;
@@ -192,7 +198,7 @@ impl Spreader {
     }
 
     fn reply(&mut self, to: PeerId) {
-        let hint = Hint {
+        let hint = RecordHash {
             hash: self.hash,
             is_reply: true,
         };

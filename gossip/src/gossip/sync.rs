@@ -10,8 +10,8 @@
 use super::Gossip;
 use crate::roster::bucket;
 use crate::wire::{
-    Answer, Buckets, Last, MemberState, Open, Packer, Payload, Record, split_aged_items,
-    split_records,
+    BucketSet, MemberState, Payload, PayloadBuilder, Record, SyncFinish, SyncRequest, SyncResponse,
+    split_aged_items, split_records,
 };
 use crate::{Member, Now, PeerId, Violation};
 
@@ -19,7 +19,7 @@ impl Gossip {
     /// Returns the initiator's first push/pull message.
     #[expect(unused_variables, reason = "every input method takes the time")]
     pub fn sync_open(&mut self, now: Now) -> Vec<u8> {
-        let open = Open {
+        let open = SyncRequest {
             me: self.me().clone(),
             members: self.roster.digest_with(self.me()),
             events: *self.slots.digest(),
@@ -71,15 +71,16 @@ impl Gossip {
         from: PeerId,
         open: &[u8],
     ) -> Result<Vec<u8>, Violation> {
-        let open = Open::read(open)?;
+        let open = SyncRequest::read(open)?;
         self.check_partner(from, &open.me)?;
-        let members_differ = Buckets::differing(&self.roster.digest_with(self.me()), &open.members);
-        let events_differ = Buckets::differing(self.slots.digest(), &open.events);
+        let members_differ =
+            BucketSet::differing(&self.roster.digest_with(self.me()), &open.members);
+        let events_differ = BucketSet::differing(self.slots.digest(), &open.events);
         let load = self.load(now, members_differ, events_differ);
         self.schedule.in_contact_with(from);
         self.swim.apply(now, vec![alive(open.me)], true);
         self.settle(now);
-        let answer = Answer {
+        let answer = SyncResponse {
             me: self.me().clone(),
             members_differ,
             events_differ,
@@ -99,12 +100,12 @@ impl Gossip {
         from: PeerId,
         answer: &[u8],
     ) -> Result<Vec<u8>, Violation> {
-        let answer = Answer::read(answer)?;
+        let answer = SyncResponse::read(answer)?;
         self.check_partner(from, &answer.me)?;
         let load = self.load(now, answer.members_differ, answer.events_differ);
         self.apply_payload(now, answer.me, &answer.load, false)?;
         // If the response declared us dead, this carries our renewed record.
-        let last = Last {
+        let last = SyncFinish {
             me: self.me().clone(),
             load,
         };
@@ -117,7 +118,7 @@ impl Gossip {
     ///
     /// If the message is invalid. Its valid parts are still applied.
     pub fn sync_close(&mut self, now: Now, from: PeerId, last: &[u8]) -> Result<(), Violation> {
-        let last = Last::read(last)?;
+        let last = SyncFinish::read(last)?;
         self.check_partner(from, &last.me)?;
         self.apply_payload(now, last.me, &last.load, true)
     }
@@ -131,8 +132,8 @@ impl Gossip {
     }
 
     /// Packs our contents of the buckets that differ.
-    fn load(&self, now: Now, members_differ: Buckets, events_differ: Buckets) -> Payload {
-        let mut packer = Packer::default();
+    fn load(&self, now: Now, members_differ: BucketSet, events_differ: BucketSet) -> Payload {
+        let mut packer = PayloadBuilder::default();
         let is_due = |record: &Record| members_differ.contains(bucket(&record.member.peer));
         self.swim
             .known()

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::wire::{
-    self, Dst, Header, Item, Last, MemberState, Packer, Record, Unsigned, events_datagram,
-    swim_datagram,
+    self, Dst, Header, Item, MemberState, PayloadBuilder, Record, SyncFinish, Unsigned,
+    events_datagram, swim_datagram,
 };
 use crate::{Labels, MAX_BODY_BYTES, MAX_MEMBERS, MAX_SLOTS_PER_ORIGIN};
 
@@ -356,10 +356,10 @@ fn a_flood_of_members_stops_at_the_bound() {
     };
     let flood: u64 = 1000 + u64::try_from(MAX_MEMBERS).unwrap();
     for batch in 0..2 {
-        let mut packer = Packer::default();
+        let mut packer = PayloadBuilder::default();
         (batch * flood / 2..(batch + 1) * flood / 2)
             .for_each(|number| packer.add_member(&record(number)));
-        let last = Last {
+        let last = SyncFinish {
             me: one.me().clone(),
             load: packer.finish(),
         };

@@ -42,7 +42,7 @@ impl Key {
 
 /// Retention priority in a full store, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Priority {
+enum RetentionPriority {
     /// A tombstone: without it a node that missed the withdrawal may resurrect the slot.
     Withdrawn,
     Filled,
@@ -54,13 +54,13 @@ enum Priority {
 
 /// Eviction order: the lowest rank is evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
-    priority: Priority,
+pub(super) struct EvictionRank {
+    priority: RetentionPriority,
     clock: u64,
     key: Key,
 }
 
-impl Rank {
+impl EvictionRank {
     pub(super) fn new(key: &Key, slot: &Slot) -> Self {
         Self {
             priority: slot.priority,
@@ -74,7 +74,7 @@ impl Rank {
     }
 
     pub(super) fn is_withdrawn(&self) -> bool {
-        self.priority == Priority::Withdrawn
+        self.priority == RetentionPriority::Withdrawn
     }
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Slot {
     /// The item as received.
     pub(super) raw: Bytes,
     pub(super) clock: u64,
-    priority: Priority,
+    priority: RetentionPriority,
     /// The item as an event, unless it was withdrawn or is of a kind that we do not know.
     pub(super) event: Option<Event>,
     pub(super) hash: u32,
@@ -98,13 +98,13 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new(item: Item, now: Now, aged: Duration, forget: Option<Now>) -> Self {
         let priority = if is_removal(&item.event) {
-            Priority::Removal
+            RetentionPriority::Removal
         } else if item.event.content.is_none() {
-            Priority::Withdrawn
+            RetentionPriority::Withdrawn
         } else if item.event.kind == KindCode::CARD {
-            Priority::Card
+            RetentionPriority::Card
         } else {
-            Priority::Filled
+            RetentionPriority::Filled
         };
         Self {
             hash: short_hash(&item.raw),
@@ -127,12 +127,12 @@ impl Slot {
     }
 
     pub(super) fn is_filled(&self) -> bool {
-        self.priority != Priority::Withdrawn
+        self.priority != RetentionPriority::Withdrawn
     }
 
     /// Whether this slot removes its subject. Such a slot outlives its origin.
     pub(super) fn is_removal(&self) -> bool {
-        self.priority == Priority::Removal
+        self.priority == RetentionPriority::Removal
     }
 
     /// The change to report when this slot's content is dropped.

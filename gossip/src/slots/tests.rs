@@ -294,11 +294,11 @@ proptest! {
 
 fn exchange(one: &mut Slots, other: &mut Slots) {
     let to_other: Vec<Item> = one
-        .in_buckets(at(0), Buckets::ALL)
+        .in_buckets(at(0), BucketSet::ALL)
         .map(|(_, raw)| Item::read(raw).unwrap())
         .collect();
     let to_one: Vec<Item> = other
-        .in_buckets(at(0), Buckets::ALL)
+        .in_buckets(at(0), BucketSet::ALL)
         .map(|(_, raw)| Item::read(raw).unwrap())
         .collect();
     for item in to_other {

@@ -25,9 +25,9 @@ pub(crate) fn short_hash(bytes: &[u8]) -> u32 {
 
 /// A set of buckets, one bit each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Buckets([u64; 4]);
+pub(crate) struct BucketSet([u64; 4]);
 
-impl Buckets {
+impl BucketSet {
     /// All buckets.
     #[cfg(test)]
     pub(crate) const ALL: Self = Self([u64::MAX; 4]);
@@ -79,7 +79,7 @@ mod tests {
         ours[0] = 1;
         ours[64] = 2;
         ours[255] = 3;
-        let differing = Buckets::differing(&ours, &theirs);
+        let differing = BucketSet::differing(&ours, &theirs);
         let named: Vec<_> = (0..1000)
             .filter(|bucket| differing.contains(*bucket))
             .collect();

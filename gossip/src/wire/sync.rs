@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::digest::{Buckets, Digest, EVENT_BUCKETS, MEMBER_BUCKETS, pack, unpack};
+use super::digest::{BucketSet, Digest, EVENT_BUCKETS, MEMBER_BUCKETS, pack, unpack};
 use super::record::check_member;
 use super::{
     Frame, LONG_FRAME, Record, SHORT_FRAME, decode, encode, long_frame, split_long, split_short,
@@ -24,7 +24,7 @@ const MAX_MEMBERS_BYTES: usize = MAX_SYNC_BYTES * 3 / 4;
 
 /// The initiator's first message: its digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Open {
+pub(crate) struct SyncRequest {
     pub(crate) me: Member,
     pub(crate) members: Digest<MEMBER_BUCKETS>,
     pub(crate) events: Digest<EVENT_BUCKETS>,
@@ -32,16 +32,16 @@ pub(crate) struct Open {
 
 /// The acceptor's response: which buckets differ, and its contents of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct SyncResponse {
     pub(crate) me: Member,
-    pub(crate) members_differ: Buckets,
-    pub(crate) events_differ: Buckets,
+    pub(crate) members_differ: BucketSet,
+    pub(crate) events_differ: BucketSet,
     pub(crate) load: Payload,
 }
 
 /// The initiator's last message: its contents of the buckets that differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Last {
+pub(crate) struct SyncFinish {
     pub(crate) me: Member,
     pub(crate) load: Payload,
 }
@@ -64,7 +64,7 @@ struct OpenBody {
     events: Bytes,
 }
 
-impl Open {
+impl SyncRequest {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let body = OpenBody {
             me: self.me.clone(),
@@ -89,7 +89,7 @@ impl Open {
     }
 }
 
-impl Answer {
+impl SyncResponse {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         long_frame(KIND_ANSWER, &encode(self))
     }
@@ -101,7 +101,7 @@ impl Answer {
     }
 }
 
-impl Last {
+impl SyncFinish {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         long_frame(KIND_LAST, &encode(self))
     }
@@ -142,13 +142,13 @@ pub(crate) struct AgedItem<'a> {
 
 /// Fills a [`Payload`] up to the size of a message.
 #[derive(Default)]
-pub(crate) struct Packer {
+pub(crate) struct PayloadBuilder {
     members: Vec<u8>,
     items: Vec<u8>,
     more: bool,
 }
 
-impl Packer {
+impl PayloadBuilder {
     pub(crate) fn add_member(&mut self, record: &Record) {
         let bytes = record.to_bytes();
         if self.members.len() + bytes.len() > MAX_MEMBERS_BYTES {

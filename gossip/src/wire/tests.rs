@@ -89,7 +89,7 @@ fn swim_packet() -> Vec<u8> {
 }
 
 fn load() -> Payload {
-    let mut packer = Packer::default();
+    let mut packer = PayloadBuilder::default();
     packer.add_member(&Record {
         member: member(3),
         incarnation: 0,
@@ -134,7 +134,7 @@ fn specimens() -> BTreeMap<&'static str, Vec<u8>> {
         }),
         ("sync_open", {
             let hash = |bucket: usize| u32::try_from(bucket).unwrap() << 24;
-            Open {
+            SyncRequest {
                 me: member(1),
                 members: std::array::from_fn(hash),
                 events: std::array::from_fn(hash),
@@ -143,13 +143,13 @@ fn specimens() -> BTreeMap<&'static str, Vec<u8>> {
         }),
         (
             "sync_answer",
-            Answer {
+            SyncResponse {
                 me: member(2),
-                members_differ: Buckets::differing(
+                members_differ: BucketSet::differing(
                     &[0; 256],
                     &std::array::from_fn(|bucket| u32::from(bucket == 255)),
                 ),
-                events_differ: Buckets::differing(
+                events_differ: BucketSet::differing(
                     &[0; 64],
                     &std::array::from_fn(|bucket| u32::from(bucket == 3)),
                 ),
@@ -159,7 +159,7 @@ fn specimens() -> BTreeMap<&'static str, Vec<u8>> {
         ),
         (
             "sync_last",
-            Last {
+            SyncFinish {
                 me: member(1),
                 load: Payload {
                     more: true,
@@ -229,16 +229,16 @@ fn golden_bytes_are_read_back() {
     assert_eq!(datagram_sender(&golden("events")), Ok(origin()));
     assert_eq!(datagram_sender(&golden("swim_ping")), Ok(member(1).peer));
     assert_eq!(
-        Open::read(&golden("sync_open")).unwrap().events[63],
+        SyncRequest::read(&golden("sync_open")).unwrap().events[63],
         63 << 24
     );
-    let answer = Answer::read(&golden("sync_answer")).unwrap();
+    let answer = SyncResponse::read(&golden("sync_answer")).unwrap();
     let aged = split_aged_items(&answer.load.items)
         .next()
         .unwrap()
         .unwrap();
     assert_eq!(aged.age, Duration::from_mins(5));
-    assert!(Last::read(&golden("sync_last")).unwrap().load.more);
+    assert!(SyncFinish::read(&golden("sync_last")).unwrap().load.more);
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn truncated_and_padded_messages_are_rejected() {
 #[test]
 fn trailing_bytes_in_a_body_are_rejected() {
     let mut body = bincode::serde::encode_to_vec(
-        Last {
+        SyncFinish {
             me: member(1),
             load: load(),
         },
@@ -267,7 +267,7 @@ fn trailing_bytes_in_a_body_are_rejected() {
     .unwrap();
     body.push(0);
     assert_eq!(
-        Last::read(&long_frame(0x12, &body)),
+        SyncFinish::read(&long_frame(0x12, &body)),
         Err(Violation::Malformed("sync last"))
     );
 }
@@ -287,7 +287,10 @@ fn unknown_versions_and_kinds_have_distinct_errors() {
         Err(Violation::UnexpectedKind(9))
     ));
     let open = golden("sync_open");
-    assert_eq!(Answer::read(&open), Err(Violation::UnexpectedKind(0x10)));
+    assert_eq!(
+        SyncResponse::read(&open),
+        Err(Violation::UnexpectedKind(0x10))
+    );
 }
 
 #[test]
@@ -375,7 +378,7 @@ fn the_largest_header_fits_the_idle_budget() {
 
 #[test]
 fn payloads_are_truncated_at_the_message_limit() {
-    let mut packer = Packer::default();
+    let mut packer = PayloadBuilder::default();
     let record = Record {
         member: biggest_member(),
         incarnation: 9,
@@ -388,7 +391,7 @@ fn payloads_are_truncated_at_the_message_limit() {
     for _ in 0..10_000 {
         packer.add_item(Duration::ZERO, &item.raw);
     }
-    let last = Last {
+    let last = SyncFinish {
         me: biggest_member(),
         load: packer.finish(),
     };
@@ -400,15 +403,15 @@ fn payloads_are_truncated_at_the_message_limit() {
     );
     let bytes = last.to_bytes();
     assert!(bytes.len() <= crate::MAX_SYNC_BYTES);
-    assert_eq!(Last::read(&bytes), Ok(last));
+    assert_eq!(SyncFinish::read(&bytes), Ok(last));
 }
 
 /// Fully decodes `bytes` according to its kind byte.
 fn read_any(bytes: &[u8]) -> Result<(), Violation> {
     match bytes.get(1) {
-        Some(0x10) => Open::read(bytes).map(drop),
-        Some(0x11) => read_load(&Answer::read(bytes)?.load),
-        Some(0x12) => read_load(&Last::read(bytes)?.load),
+        Some(0x10) => SyncRequest::read(bytes).map(drop),
+        Some(0x11) => read_load(&SyncResponse::read(bytes)?.load),
+        Some(0x12) => read_load(&SyncFinish::read(bytes)?.load),
         Some(_) => read_datagram(bytes)
             .or_else(|violation| Item::read(bytes).map(drop).map_err(|_| violation)),
         None => Err(Violation::Malformed("nothing")),

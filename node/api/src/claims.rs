@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::{Access, Credential, task_of};
+use crate::access::{Access, CredentialHash, task_of};
 use crate::get::{Claim, Fetch};
 
 /// How long a caller waits for the coordinator's answer. Its response may not need the cluster at all.
@@ -48,7 +48,7 @@ impl ClaimRequest {
 pub struct OpenClaims(BTreeMap<TaskId, ClaimRequest>);
 
 impl OpenClaims {
-    /// Has the tracker claim the task that the download will join. `key` is that of [`Credential::of`].
+    /// Has the tracker claim the task that the download will join. `key` is that of [`CredentialHash::of`].
     pub fn add(
         &mut self,
         now: Now,
@@ -56,7 +56,7 @@ impl OpenClaims {
         key: &[u8; 32],
         claim: ClaimRequest,
     ) {
-        let owner = access.owner_of(&claim.request, Credential::of(&claim.request, key));
+        let owner = access.owner_of(&claim.request, CredentialHash::of(&claim.request, key));
         let task = task_of(&claim.request, owner);
         if self.0.len() >= MAX_OPEN_CLAIMS {
             self.0.retain(|_, claim| !claim.reply.is_closed());

@@ -30,7 +30,7 @@ use url::Url;
 
 pub use claim::Claim;
 pub use dfnode_tracker::WaitReason;
-pub use download::{Download, DownloadSender, Gone, Watch};
+pub use download::{Download, DownloadObserver, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};
 pub use fetch::Fetch;
 pub use output::OutputSlot;
@@ -38,7 +38,7 @@ pub use result::{DownloadResult, Outcome};
 pub use stream::{ByteStream, StreamError};
 pub use trace_parent::TraceParent;
 pub use view::{BytesView, PeerView, Role, Status, TaskView};
-pub use wait::{Retry, SourceWait, WaitReasonCell, Waits};
+pub use wait::{Retry, SourceWait, WaitHistory, WaitReasonCell};
 
 pub use dfnode_source::{Auth, ContentName, HeaderRole};
 

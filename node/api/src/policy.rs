@@ -16,10 +16,10 @@ use crate::get::{Fetch, GetError, GetRequest};
 
 /// The decisions in effect. The program sets them, and the node and its proxy obey.
 #[derive(Debug, Default)]
-pub struct Policy(RwLock<Decisions>);
+pub struct Policy(RwLock<OperatorRules>);
 
 #[derive(Debug, Default)]
-struct Decisions {
+struct OperatorRules {
     removals_need_role: bool,
     blocks: Rules,
     servers: Vec<Server>,
@@ -62,7 +62,7 @@ impl Policy {
     /// Another policy for the same servers, which blocks what `rule` covers.
     #[must_use]
     pub fn with_only(&self, rule: &str) -> Self {
-        let mut decisions = Decisions::default();
+        let mut decisions = OperatorRules::default();
         decisions.servers.clone_from(&self.0.read().servers);
         decisions.blocks.add(rule, &[], "");
         Self(RwLock::new(decisions))

@@ -18,7 +18,7 @@ use std::time::Duration;
 pub use dfnode_credentials::without_key_reason;
 use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
 use dfnode_source::caller_source::FILE_SCHEME;
-use dfnode_source::hubs::{File, Hub, HubPath, Question};
+use dfnode_source::hubs::{File, FileQuery, Hub, HubPath};
 use dfnode_source::share::{Target, is_share};
 use dfnode_source::{Inspection, Page, Source};
 use dfnode_tracker::{Extent, SourceFailure};
@@ -31,13 +31,13 @@ use self::hub_choice::{HubMemory, hidden_file};
 pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
 pub use self::probe::{WithheldFile, files_of};
 pub use self::retries::{RETRY_PAUSES, with_retries};
-use self::retries::{Waiter, ask_or_recall};
+use self::retries::{RetryPolicy, ask_or_recall};
 use self::routing::at_endpoint_of;
 use self::supplied::{lacks_descriptor, supply};
 use crate::confinement::Confinement;
 use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
-use crate::stale_if_error::{DescribedBy, Filters, Meaning, StaleIfError};
+use crate::stale_if_error::{DescribedBy, FileFilters, StaleIfError, StaleResolution};
 
 /// The limit on listings that are being read. Each may hold a whole page.
 const MAX_LISTINGS: usize = 8;
@@ -159,7 +159,7 @@ impl Sources {
         mut request: Fetch,
         sender: &DownloadSender,
     ) -> Result<Fetch, GetError> {
-        let waiter = Waiter::Download(sender.wait_reason(), request.url.clone());
+        let waiter = RetryPolicy::Download(sender.wait_reason(), request.url.clone());
         self.direct(settings, uid, &mut request, &waiter).await?;
         let Some(place) = HubPath::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
@@ -169,7 +169,7 @@ impl Sources {
                 "dfnode must ask the hub for each file's digest, so --no-source cannot be used";
             return Err(usage(what.to_owned()));
         }
-        let question = Question {
+        let question = FileQuery {
             max_age: request.max_age.unwrap_or(settings.max_age),
             wants_details: true,
         };
@@ -210,7 +210,7 @@ impl Sources {
         &self,
         request: &Fetch,
         place: &HubPath,
-        question: Question,
+        question: FileQuery,
     ) -> Result<File, SourceFailure> {
         let read = request.for_source(Extent::Probe, Vec::new());
         self.source.describe(&read, place, question).await
@@ -275,7 +275,7 @@ impl Sources {
         mut request: Fetch,
         cursor: Option<&str>,
     ) -> Result<Page, GetError> {
-        let waiter = Waiter::Within(request.timeout.unwrap_or(Duration::MAX));
+        let waiter = RetryPolicy::Within(request.timeout.unwrap_or(Duration::MAX));
         let named = self.direct(settings, uid, &mut request, &waiter).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
         let page = waiter
@@ -307,7 +307,7 @@ impl Sources {
     ) -> Result<Inspection, GetError> {
         let settings = &settings;
         let ask = |mut request: Fetch| async move {
-            let waiter = Waiter::Within(Duration::ZERO);
+            let waiter = RetryPolicy::Within(Duration::ZERO);
             self.direct(settings, uid, &mut request, &waiter).await?;
             let read = request.for_source(Extent::Probe, Vec::new());
             Ok(self.source.inspect(&read).await?)
@@ -334,9 +334,9 @@ impl Sources {
         settings: SourceSettings,
         uid: u32,
         mut request: Fetch,
-        filters: &Filters,
-    ) -> Option<(Page, Meaning)> {
-        let waiter = Waiter::Within(Duration::ZERO);
+        filters: &FileFilters,
+    ) -> Option<(Page, StaleResolution)> {
+        let waiter = RetryPolicy::Within(Duration::ZERO);
         let named = self
             .direct(&settings, uid, &mut request, &waiter)
             .await
@@ -365,7 +365,7 @@ impl Sources {
                 &settings,
                 uid,
                 &mut request,
-                &Waiter::Within(Duration::ZERO),
+                &RetryPolicy::Within(Duration::ZERO),
             )
             .await;
         self.source

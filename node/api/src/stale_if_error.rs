@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use dfnode_source::Page;
-use dfnode_source::hubs::{File, HubPath, Question, is_hash};
+use dfnode_source::hubs::{File, FileQuery, HubPath, is_hash};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,7 @@ pub enum DescribedBy {
 /// A caller's selection of the files of a folder, as it travels to the node.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Filters {
+pub struct FileFilters {
     /// The patterns of `--include`.
     pub include: Vec<String>,
     /// The patterns of `--exclude`.
@@ -63,7 +63,7 @@ pub enum FallbackReason {
 
 /// What a name means while its source is down. It prints the sentence that every command shows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Meaning {
+pub struct StaleResolution {
     /// The tag, branch or folder.
     pub name: String,
     /// The digest, the commit, or a short hash of the listing.
@@ -80,7 +80,7 @@ pub struct Meaning {
     pub may_be_outdated: bool,
 }
 
-impl Meaning {
+impl StaleResolution {
     /// A version as messages name it. A commit is whole, because commands take no shorter form.
     pub fn shown(version: &str) -> String {
         let (kind, digits) = match version.strip_prefix("sha256:") {
@@ -98,7 +98,7 @@ impl Meaning {
     }
 }
 
-impl fmt::Display for Meaning {
+impl fmt::Display for StaleResolution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = Self::shown(&self.version);
         let pinned = if self.is_pinned { " (pinned)" } else { "" };
@@ -129,7 +129,7 @@ pub trait StaleIfError: Send + Sync {
         self: Arc<Self>,
         attempt: Attempt<'a>,
         place: &'a HubPath,
-        question: Question,
+        question: FileQuery,
     ) -> Answer<'a, (File, DescribedBy)>;
 
     /// Lists the first page of a folder.
@@ -139,8 +139,8 @@ pub trait StaleIfError: Send + Sync {
     fn recall<'a>(
         self: Arc<Self>,
         request: &'a Fetch,
-        filters: &'a Filters,
-    ) -> Answer<'a, (Page, Meaning)>;
+        filters: &'a FileFilters,
+    ) -> Answer<'a, (Page, StaleResolution)>;
 
     /// Renews a caller's kept access to a hub's file that it has already. Returns whether a pin keeps any access to
     /// that repository.

@@ -23,9 +23,9 @@ static TRANSFERS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts one transfer until it is dropped.
 #[derive(Debug)]
-pub struct Share(());
+pub struct BudgetShare(());
 
-impl Share {
+impl BudgetShare {
     /// Counts a new transfer.
     pub fn take() -> Self {
         TRANSFERS.fetch_add(1, Ordering::Relaxed);
@@ -33,7 +33,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for BudgetShare {
     fn drop(&mut self) {
         TRANSFERS.fetch_sub(1, Ordering::Relaxed);
     }

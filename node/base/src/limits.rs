@@ -111,7 +111,7 @@ impl Shared {
 }
 
 /// How long bytes that were taken have to wait, unless the rate changes.
-struct Wait {
+struct TokenWait {
     length: Duration,
     changed: watch::Receiver<Option<ByteRate>>,
 }
@@ -240,7 +240,7 @@ impl Limiter {
     }
 
     /// Takes `bytes`. Returns `None` if they may pass at once.
-    fn reserve(&self, bytes: u64) -> Option<Wait> {
+    fn reserve(&self, bytes: u64) -> Option<TokenWait> {
         let shared = self.0.as_ref()?;
         let (mut state, now) = (shared.lock(), shared.now());
         let due = state.bucket.as_mut()?.take(now, bytes);
@@ -248,7 +248,7 @@ impl Limiter {
             return None;
         }
         state.exhausted_until = due + EXHAUSTED_FOR;
-        Some(Wait {
+        Some(TokenWait {
             length: due - now,
             changed: state.seen.clone(),
         })

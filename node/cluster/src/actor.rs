@@ -7,7 +7,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::Caller;
 use dfnode_node::ops::{Principal, Right};
 use dfnode_node::outbound::Allowlist;
-use dfnode_record::{Draft, Entry, Record, Role, SecretKey, Signer};
+use dfnode_record::{Entry, Record, Role, SecretKey, Signer, UnsignedEntry};
 
 use crate::context::Context;
 use crate::entries::owner;
@@ -220,7 +220,7 @@ impl Actor {
     pub(crate) async fn write(
         &self,
         record: &RecordStore,
-        drafts: Vec<Draft>,
+        drafts: Vec<UnsignedEntry>,
     ) -> Result<Vec<Arc<Entry>>, Error> {
         let entries = record.commit(|| Ok(self.sign(record, drafts))).await?;
         record.audit.flush().await;
@@ -228,7 +228,7 @@ impl Actor {
     }
 
     /// Signs `drafts` in the actor's name.
-    pub(crate) fn sign(&self, record: &RecordStore, drafts: Vec<Draft>) -> Vec<Arc<Entry>> {
+    pub(crate) fn sign(&self, record: &RecordStore, drafts: Vec<UnsignedEntry>) -> Vec<Arc<Entry>> {
         let via = owner::mark(self.owner.as_deref(), &self.via(&record.cx));
         record.sign(self.signer(record), &via, drafts)
     }

@@ -54,7 +54,7 @@ impl InFlight {
         &self,
         mut downloads: impl Iterator<Item = F>,
     ) -> impl Stream<Item = F::Output> {
-        let mut width = Width::new(self.least, self.most);
+        let mut width = AdaptiveConcurrency::new(self.least, self.most);
         let mut running = FuturesUnordered::new();
         stream::poll_fn(move |cx| {
             let is_narrowed = self.is_narrowed.load(Relaxed);
@@ -99,7 +99,7 @@ impl InFlight {
 }
 
 /// The number of files at once, which doubles while more files per second end.
-struct Width {
+struct AdaptiveConcurrency {
     files: usize,
     most: usize,
     round_began: Instant,
@@ -109,7 +109,7 @@ struct Width {
     rounds_to_wait: u32,
 }
 
-impl Width {
+impl AdaptiveConcurrency {
     fn new(files: usize, most: usize) -> Self {
         Self {
             files,
@@ -178,7 +178,7 @@ mod tests {
     async fn the_width_follows_the_rate() {
         // Each connection brings a file per second, up to the link's rate.
         for (link, most, expected) in [(5, 64, 8), (30, 64, 32), (999, 64, 64), (999, 20, 16)] {
-            let (mut width, mut now) = (Width::new(8, most), Instant::now());
+            let (mut width, mut now) = (AdaptiveConcurrency::new(8, most), Instant::now());
             for _ in 0..260 {
                 now += Duration::from_secs(1) / u32::try_from(width.files.min(link)).unwrap();
                 width.count_file(now);

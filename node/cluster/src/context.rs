@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::entries::setting::Followed;
+use crate::entries::setting::AppliedSetting;
 use crate::share_limit::ShareLimit;
 
 /// The host's own settings for steering. All may change while it runs.
@@ -38,7 +38,7 @@ pub struct Config {
     /// for a value that would stall or empty any cluster.
     pub check_setting: fn(&str, &str) -> Result<Option<String>, String>,
     /// The cluster's settings for this host, and whether each is in effect.
-    pub followed: Vec<Followed>,
+    pub followed: Vec<AppliedSetting>,
 }
 
 pub(crate) struct Context {

@@ -17,7 +17,7 @@ use crate::jobs::creation::region;
 const START_POLL: Duration = Duration::from_secs(1);
 
 /// What a download has just done.
-pub(crate) enum Step<'a> {
+pub(crate) enum FetchEvent<'a> {
     /// It was requested. The cell says what it waits for.
     Requested(WaitReasonCell),
     /// It has begun to bring a version into the cache.
@@ -27,7 +27,7 @@ pub(crate) enum Step<'a> {
 }
 
 /// Hears of each step.
-pub(crate) type Watcher<'a> = &'a (dyn Fn(Step<'_>) + Sync);
+pub(crate) type Watcher<'a> = &'a (dyn Fn(FetchEvent<'_>) + Sync);
 
 /// A download that its source has accepted.
 pub(crate) struct StartedFetch {
@@ -74,7 +74,7 @@ async fn begin_once(
     watch: Watcher<'_>,
 ) -> Result<StartedFetch, GetError> {
     let mut download = Box::pin(node.fetch(caller, request.clone().for_keeping())).await?;
-    watch(Step::Requested(download.wait_reason()));
+    watch(FetchEvent::Requested(download.wait_reason()));
     let started = loop {
         match timeout(START_POLL, start_of(&mut download)).await {
             Ok(started) => break Some(started?),
@@ -128,7 +128,7 @@ impl StartedFetch {
         hold: &Mutex<UnsavedHold>,
         watch: Watcher<'_>,
     ) -> Result<Option<CachedVersion>, GetError> {
-        watch(Step::Requested(self.download.wait_reason()));
+        watch(FetchEvent::Requested(self.download.wait_reason()));
         let mut current = None;
         loop {
             let event = match self.started.take() {
@@ -155,13 +155,13 @@ impl StartedFetch {
                     {
                         return Ok(None);
                     }
-                    watch(Step::Started(&started));
+                    watch(FetchEvent::Started(&started));
                     current = Some((task, version, inode));
                 }
                 GetEvent::Progress(so_far) => {
-                    watch(Step::Progress(so_far.done_bytes, so_far.length));
+                    watch(FetchEvent::Progress(so_far.done_bytes, so_far.length));
                 }
-                GetEvent::Restarted => watch(Step::Progress(0, None)),
+                GetEvent::Restarted => watch(FetchEvent::Progress(0, None)),
                 GetEvent::Done(summary) => {
                     return Ok(current.map(|(task, version, inode)| CachedVersion {
                         file_task: self.download.file_task().unwrap_or(task),

@@ -7,7 +7,9 @@ use dfnode_api::policy::block_rule;
 use dfnode_content::Target;
 use dfnode_content::image::{ImageName, listed_parts};
 use dfnode_content::share::List;
-use dfnode_record::{Draft, Hint, Page, PublicKey, Pull, Record, SecretKey, Signer as _};
+use dfnode_record::{
+    PublicKey, PullReply, PullRequest, Record, RecordHash, SecretKey, Signer as _, UnsignedEntry,
+};
 use dfnode_view::downloads::CELLS;
 use dfnode_view::problems::Problem;
 use dfnode_view::{Question, Summary};
@@ -26,13 +28,13 @@ fn is_plain(text: &str) -> bool {
 /// Checks that no message or file makes a record with an admin take an entry.
 pub fn messages(bytes: &[u8]) {
     let mut record = Record::new([OPERATOR.public()].into());
-    if let Some(hint) = Hint::decode(bytes) {
-        assert_eq!(Hint::decode(&hint.encode()), Some(hint));
+    if let Some(hint) = RecordHash::decode(bytes) {
+        assert_eq!(RecordHash::decode(&hint.encode()), Some(hint));
     }
-    if let Ok(pull) = serde_json::from_slice::<Pull>(bytes) {
+    if let Ok(pull) = serde_json::from_slice::<PullRequest>(bytes) {
         assert_eq!(record.page(&pull).entries, []);
     }
-    if let Ok(page) = serde_json::from_slice::<Page>(bytes) {
+    if let Ok(page) = serde_json::from_slice::<PullReply>(bytes) {
         let refused = record.apply(0, page.entries).refused;
         assert!(refused.iter().all(|(entry, _)| is_plain(&describe(entry))));
     }
@@ -72,12 +74,12 @@ pub fn entries(bytes: &[u8]) {
         let (key, value) = line
             .split_once(' ')
             .map_or((line, None), |(key, value)| (key, Some(value.to_owned())));
-        Draft {
+        UnsignedEntry {
             key: key.to_owned(),
             number: 1,
             value,
             delegate: Some(OPERATOR.public()),
-            ..Draft::default()
+            ..UnsignedEntry::default()
         }
     };
     let text = String::from_utf8_lossy(bytes);

@@ -6,57 +6,57 @@ use crate::jobs::Jobs;
 use crate::members::Members;
 use crate::parent::ChildContext;
 use crate::record::RecordStore;
-use crate::shares::Shares;
+use crate::shares::PendingShares;
 use crate::view::View;
 use crate::volumes::Volumes;
 
 /// The parts that have handlers.
-pub(crate) struct Parts {
+pub(crate) struct HandlerState {
     pub(crate) record: Arc<RecordStore>,
     pub(crate) jobs: Arc<Jobs>,
-    pub(crate) shares: Arc<Shares>,
+    pub(crate) shares: Arc<PendingShares>,
     pub(crate) view: Arc<View>,
     pub(crate) volumes: Arc<Volumes>,
     pub(crate) children: ChildContext,
 }
 
 /// The first argument of a handler.
-pub(crate) trait Part: Send + Sync + 'static {
-    fn of(parts: &Parts) -> Arc<Self>;
+pub(crate) trait FromHandlerState: Send + Sync + 'static {
+    fn of(parts: &HandlerState) -> Arc<Self>;
 }
 
-impl Part for Members {
-    fn of(parts: &Parts) -> Arc<Self> {
+impl FromHandlerState for Members {
+    fn of(parts: &HandlerState) -> Arc<Self> {
         Arc::clone(&parts.record.members)
     }
 }
 
-impl Part for RecordStore {
-    fn of(parts: &Parts) -> Arc<Self> {
+impl FromHandlerState for RecordStore {
+    fn of(parts: &HandlerState) -> Arc<Self> {
         Arc::clone(&parts.record)
     }
 }
 
-impl Part for Jobs {
-    fn of(parts: &Parts) -> Arc<Self> {
+impl FromHandlerState for Jobs {
+    fn of(parts: &HandlerState) -> Arc<Self> {
         Arc::clone(&parts.jobs)
     }
 }
 
-impl Part for Shares {
-    fn of(parts: &Parts) -> Arc<Self> {
+impl FromHandlerState for PendingShares {
+    fn of(parts: &HandlerState) -> Arc<Self> {
         Arc::clone(&parts.shares)
     }
 }
 
-impl Part for View {
-    fn of(parts: &Parts) -> Arc<Self> {
+impl FromHandlerState for View {
+    fn of(parts: &HandlerState) -> Arc<Self> {
         Arc::clone(&parts.view)
     }
 }
 
-impl Part for Volumes {
-    fn of(parts: &Parts) -> Arc<Self> {
+impl FromHandlerState for Volumes {
+    fn of(parts: &HandlerState) -> Arc<Self> {
         Arc::clone(&parts.volumes)
     }
 }

@@ -17,7 +17,7 @@ use dfnode_gossip::PeerId;
 use dfnode_http::{Body, BodyError};
 use dfnode_node::get::{ContentName, Fetch};
 use dfnode_record::Role;
-use dfnode_source::parent::protocol::{REFUSAL, Reason, etag_of};
+use dfnode_source::parent::protocol::{FallbackReason, REFUSAL, etag_of};
 use dfnode_tracker::{Digest, Selector, TaskId, VersionId};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -74,7 +74,7 @@ struct RequestedRange {
 struct ServedRange {
     version: VersionId,
     length: u64,
-    chunks: BoxStream<'static, Result<Bytes, Reason>>,
+    chunks: BoxStream<'static, Result<Bytes, FallbackReason>>,
 }
 
 impl ChildContext {
@@ -101,7 +101,7 @@ impl ChildContext {
         let node = field("node").and_then(|id| bytes_of(&id).map(PeerId::from_bytes));
         // Such a node may hold the very lease that this request would wait for.
         let response = if node.is_some_and(|node| self.jobs.members.roster().get(&node).is_some()) {
-            Err(Reason::OwnCluster)
+            Err(FallbackReason::OwnCluster)
         } else if let Some(url) = field("url") {
             let wanted = RequestedRange::parse(&url, field("digest").as_deref(), &head.headers);
             let wanted = wanted.map_err(|what| Error::Invalid(what.to_owned()))?;
@@ -120,21 +120,21 @@ impl ChildContext {
         &self,
         actor: &Actor,
         wanted: &RequestedRange,
-    ) -> Result<hyper::http::Result<Response<Body>>, Reason> {
+    ) -> Result<hyper::http::Result<Response<Body>>, FallbackReason> {
         let permit = Arc::clone(&self.transfers).try_acquire_owned();
-        let permit = permit.map_err(|_| Reason::Unavailable)?;
+        let permit = permit.map_err(|_| FallbackReason::Unavailable)?;
         let store = self.jobs.cx.node.hooks().store();
-        let store = store.ok_or(Reason::Unavailable)?;
+        let store = store.ok_or(FallbackReason::Unavailable)?;
         let stored_bytes = || store.readable_bytes(wanted.task());
         let (deadline, before) = (Instant::now() + START_TIMEOUT, stored_bytes());
         let supply = timeout_at(deadline, Box::pin(self.open(actor, wanted))).await;
-        let mut supply = supply.map_err(|_| Reason::Unavailable)??;
+        let mut supply = supply.map_err(|_| FallbackReason::Unavailable)??;
         let Range { start, end } = wanted.within(supply.length)?;
         let first = match timeout_at(deadline, supply.chunks.try_next()).await {
             Ok(first) => first?,
             // A node reads one extent at a time, so another child's range may come first.
             Err(_) if stored_bytes() > before => None,
-            Err(_) => return Err(Reason::Unavailable),
+            Err(_) => return Err(FallbackReason::Unavailable),
         };
         let chunks = stream::iter(first.map(Ok)).chain(supply.chunks);
         let range = format!("bytes {start}-{}/{}", end - 1, supply.length);
@@ -147,19 +147,23 @@ impl ChildContext {
             .body(self.body(chunks.boxed(), permit)))
     }
 
-    async fn open(&self, actor: &Actor, wanted: &RequestedRange) -> Result<ServedRange, Reason> {
+    async fn open(
+        &self,
+        actor: &Actor,
+        wanted: &RequestedRange,
+    ) -> Result<ServedRange, FallbackReason> {
         let jobs = &self.jobs;
         let policy = jobs.cx.node.hooks().policy();
         let is_blocked = policy.check_request(&wanted.fetch()).is_err();
         if is_blocked {
-            return Err(Reason::Unavailable);
+            return Err(FallbackReason::Unavailable);
         }
         if let Some(file) = export::find(jobs, wanted) {
             return export::open(jobs, file, wanted).await;
         }
         // Two clusters that name each other would wait for each other's leases.
         if jobs.cx.config.borrow().has_parent {
-            return Err(Reason::HasParent);
+            return Err(FallbackReason::HasParent);
         }
         self.anonymous.open(&jobs.cx, actor.caller(), wanted).await
     }
@@ -167,7 +171,7 @@ impl ChildContext {
     /// Sends `chunks` within the limit for children.
     fn body(
         &self,
-        chunks: BoxStream<'static, Result<Bytes, Reason>>,
+        chunks: BoxStream<'static, Result<Bytes, FallbackReason>>,
         permit: OwnedSemaphorePermit,
     ) -> Body {
         let (cx, limiter) = (Arc::clone(&self.jobs.cx), self.limiter.clone());
@@ -191,7 +195,7 @@ impl ChildContext {
         StreamBody::new(frames).boxed_unsync()
     }
 
-    fn refusal(&self, reason: Reason) -> Builder {
+    fn refusal(&self, reason: FallbackReason) -> Builder {
         debug!(reason = reason.name(), "refused a child's request");
         let metrics = self.jobs.cx.node.metrics();
         metrics.add(REFUSALS, &[("reason", reason.name())], 1);
@@ -258,9 +262,11 @@ impl RequestedRange {
     }
 
     /// The wanted bytes of a file of this length, if it has any of them.
-    fn within(&self, length: u64) -> Result<Range<u64>, Reason> {
+    fn within(&self, length: u64) -> Result<Range<u64>, FallbackReason> {
         let range = Some(self.range.start..self.range.end.min(length));
-        range.filter(|it| !it.is_empty()).ok_or(Reason::Unavailable)
+        range
+            .filter(|it| !it.is_empty())
+            .ok_or(FallbackReason::Unavailable)
     }
 
     /// The name that the child knows for the bytes which this node has as `version`.

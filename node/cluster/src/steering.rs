@@ -15,8 +15,8 @@ use tokio_util::task::TaskTracker;
 
 use crate::actor::Actor;
 use crate::context::{Config, Context};
-use crate::entries::setting::{self, ClusterSettings, Followed, Obstacle};
-use crate::handler_state::Parts;
+use crate::entries::setting::{self, AppliedSetting, ClusterSettings, NotAppliedReason};
+use crate::handler_state::HandlerState;
 use crate::members::Members;
 use crate::parent::ChildContext;
 use crate::record::saved::SavedRecord;
@@ -31,7 +31,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The steering of a running daemon. Dropping it stops it.
 pub struct Steering {
     cx: Arc<Context>,
-    parts: Arc<Parts>,
+    parts: Arc<HandlerState>,
     changes: watch::Receiver<()>,
     settings: ClusterSettings,
 }
@@ -61,7 +61,7 @@ impl Steering {
         let record = RecordStore::new(members, identity, saved);
         let (changes, jobs) = (record.subscribe(), jobs::start(&record, &data));
         record::start(&record);
-        let parts = Arc::new(Parts {
+        let parts = Arc::new(HandlerState {
             volumes: Volumes::start(&jobs, &data),
             shares: shares::start(&jobs, &data),
             view: View::start(&jobs, data),
@@ -94,11 +94,11 @@ impl Steering {
             for setting in self.settings.values().cloned() {
                 let obstacle = match before.iter().find(|it| it.setting == setting) {
                     Some(unchanged) => unchanged.obstacle.clone(),
-                    None => Some(Obstacle::Unusable {
+                    None => Some(NotAppliedReason::Unusable {
                         why: why.to_owned(),
                     }),
                 };
-                config.followed.push(Followed { setting, obstacle });
+                config.followed.push(AppliedSetting { setting, obstacle });
             }
         });
     }
@@ -129,7 +129,7 @@ impl Steering {
     pub fn warnings(&self) -> impl Fn(Principal) -> Vec<Warning> + Send + Sync + 'static + use<> {
         let parts = Arc::downgrade(&self.parts);
         move |who| {
-            let all = |parts: Arc<Parts>| {
+            let all = |parts: Arc<HandlerState>| {
                 let sight = Actor::local(who, None).sight(&parts.record);
                 [
                     parts.jobs.warnings(sight),

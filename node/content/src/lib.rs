@@ -1,6 +1,6 @@
 //! What users name, and the files behind it.
 //!
-//! A [`Target`] is a file, a folder, a model, an image or a share, and [`resolve()`] finds its [`Contents`].
+//! A [`Target`] is a file, a folder, a model, an image or a share, and [`resolve()`] finds its [`ResolvedFiles`].
 //!
 //! - [`catalogue`] remembers what each name stood for.
 //! - [`image`] has the names, manifests and logins of images. [`registry`] asks for them through [`upstream`], for
@@ -32,6 +32,6 @@ pub mod upstream;
 mod walk;
 
 pub use self::paged_listing::PagedListing;
-pub use self::resolve::{Access, Contents, File, moved, resolve};
+pub use self::resolve::{File, ResolvedFiles, SourceAccess, moved, resolve};
 pub use self::selection::Selection;
 pub use self::target::Target;

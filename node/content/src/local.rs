@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use dfnode_source::file_names::text;
-use dfnode_source::{Description, Entry, Page, below};
+use dfnode_source::{Entry, FileStat, Page, below};
 use rustix::fs::{Mode, OFlags};
 use url::Url;
 
@@ -76,7 +76,7 @@ fn entry(folder: &Url, path: &Path, top: &Path) -> io::Result<Entry> {
         let name = [name, b"/"].concat();
         Ok(Entry::new(&text(&name), below(folder, &name)))
     } else if found.is_file() {
-        Ok(Description::of_file(&found).entry(&text(name), below(folder, name)))
+        Ok(FileStat::of_file(&found).entry(&text(name), below(folder, name)))
     } else {
         Err(invalid("it is not a regular file"))
     }

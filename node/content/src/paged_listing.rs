@@ -8,7 +8,7 @@ use dfnode_source::pack::is_in_store;
 
 use crate::resolve::Source;
 use crate::walk::Walk;
-use crate::{Access, Contents, File, Selection, moved};
+use crate::{File, ResolvedFiles, Selection, SourceAccess, moved};
 
 /// The limit on the files of a round, apart from those of its last page. The first round is the first page.
 const MAX_ROUND_FILES: usize = 8192;
@@ -42,9 +42,12 @@ impl<'a> PagedListing<'a> {
     ///
     /// # Errors
     /// If the source fails or refuses, or `access` does. The listing has then ended.
-    pub async fn next<A: Access>(&mut self, access: &mut A) -> Result<Contents, A::Error> {
+    pub async fn next<A: SourceAccess>(
+        &mut self,
+        access: &mut A,
+    ) -> Result<ResolvedFiles, A::Error> {
         let Some(mut walk) = self.walk.take() else {
-            return Ok(Contents::default());
+            return Ok(ResolvedFiles::default());
         };
         let listed = loop {
             let Some((path, url, cursor)) = walk.next_page() else {
@@ -66,11 +69,11 @@ impl<'a> PagedListing<'a> {
         self.files += listed.found.len();
         let source = Source::Listed(Arc::clone(&self.base), Arc::default());
         let file = |(path, entry)| File::new(path, entry, source.clone());
-        Ok(Contents {
+        Ok(ResolvedFiles {
             files: listed.found.into_iter().map(file).collect(),
             unusable: listed.unusable,
             is_filtered: listed.is_filtered,
-            ..Contents::default()
+            ..ResolvedFiles::default()
         })
     }
 }

@@ -12,8 +12,8 @@ use dfnode_source::{Entry, Page, is_web};
 use dfnode_tracker::VersionId;
 use url::Url;
 
-use crate::catalogue::notes::tree::{Pages, Tree, names_version};
-use crate::image::{ImageName, ImageReader, Part};
+use crate::catalogue::notes::tree::{PageCollector, Tree, names_version};
+use crate::image::{ImageName, ImagePart, ImageReader};
 use crate::walk::Walk;
 use crate::{Selection, Target};
 
@@ -23,7 +23,7 @@ use crate::{Selection, Target};
     reason = "callers are concrete, so `Send` is inferred"
 )]
 #[expect(clippy::missing_errors_doc, reason = "each caller has its own errors")]
-pub trait Access {
+pub trait SourceAccess {
     /// The caller's kind of error.
     type Error;
 
@@ -56,7 +56,7 @@ pub trait Access {
     }
 
     /// The parts of a share, if the caller has the cluster's record.
-    async fn share(&self, url: &Url) -> Result<Contents, Self::Error> {
+    async fn share(&self, url: &Url) -> Result<ResolvedFiles, Self::Error> {
         let what = "only a daemon knows the parts of a share".to_owned();
         Err(self.failed(plain(url), GetError::Usage { what }))
     }
@@ -64,7 +64,7 @@ pub trait Access {
 
 /// The selected files of one version of a target.
 #[derive(Default)]
-pub struct Contents {
+pub struct ResolvedFiles {
     /// The commit of a hub's repository, or the digest of an image.
     pub version: Option<String>,
     /// The files.
@@ -77,7 +77,7 @@ pub struct Contents {
     pub(crate) tree: Option<Tree>,
 }
 
-impl Contents {
+impl ResolvedFiles {
     /// The request for the named file, or the one with which the folder was listed.
     pub fn request(&self) -> Option<Fetch> {
         match &self.files.first()?.source {
@@ -106,7 +106,7 @@ pub(crate) enum Source {
     /// The request for its folder, and whether the listing is [exact](File::has_exact_listing).
     Listed(Arc<Fetch>, Arc<AtomicBool>),
     /// A part of the image with this name.
-    Image(String, Arc<ImageReader>, Part),
+    Image(String, Arc<ImageReader>, ImagePart),
 }
 
 impl Source {
@@ -140,7 +140,7 @@ impl File {
     }
 
     /// The part of an image that it is, if any.
-    pub const fn part(&self) -> Option<&Part> {
+    pub const fn part(&self) -> Option<&ImagePart> {
         match &self.source {
             Source::Url(_) | Source::Listed(..) => None,
             Source::Image(.., part) => Some(part),
@@ -196,15 +196,15 @@ impl File {
 ///
 /// # Errors
 /// If the source fails or refuses, or `access` does.
-pub async fn resolve<A: Access>(
+pub async fn resolve<A: SourceAccess>(
     target: &Target,
     selection: &Selection,
     access: &mut A,
-) -> Result<Contents, A::Error> {
+) -> Result<ResolvedFiles, A::Error> {
     match target {
-        Target::File(url) => Ok(Contents {
+        Target::File(url) => Ok(ResolvedFiles {
             files: vec![File::of(access.request(url)?)],
-            ..Contents::default()
+            ..ResolvedFiles::default()
         }),
         Target::Folder(url) | Target::Model(url) => {
             folder(access.request(url)?, selection, access).await
@@ -218,11 +218,11 @@ pub async fn resolve<A: Access>(
     }
 }
 
-async fn folder<A: Access>(
+async fn folder<A: SourceAccess>(
     mut base: Fetch,
     selection: &Selection,
     access: &mut A,
-) -> Result<Contents, A::Error> {
+) -> Result<ResolvedFiles, A::Error> {
     if !base.url.path().ends_with('/') {
         let path = format!("{}/", base.url.path());
         base.url.set_path(&path);
@@ -231,7 +231,7 @@ async fn folder<A: Access>(
     if is_in_store(&base.url) && !A::IS_JOB {
         walk = walk.of_store();
     }
-    let mut pages = Pages::default();
+    let mut pages = PageCollector::default();
     while let Some((path, url, cursor)) = walk.next_page() {
         let page = access.page(&path, moved(&base, url), cursor).await?;
         if let Some(page) = page.as_ref().filter(|_| A::IS_JOB) {
@@ -255,7 +255,7 @@ async fn folder<A: Access>(
     let is_exact = HubPath::of(&base.url).is_none() && listed.found.values().all(names_version);
     let source = Source::Listed(Arc::new(base), Arc::new(is_exact.into()));
     let file = |(path, entry)| File::new(path, entry, source.clone());
-    Ok(Contents {
+    Ok(ResolvedFiles {
         version: listed.commit,
         files: listed.found.into_iter().map(file).collect(),
         unusable: listed.unusable,
@@ -269,18 +269,18 @@ async fn image(
     name: &ImageName,
     reader: ImageReader,
     platforms: &[String],
-) -> Result<Contents, GetError> {
+) -> Result<ResolvedFiles, GetError> {
     let (parts, reader) = (reader.parts(platforms).await?, Arc::new(reader));
-    let file = |part: Part| {
+    let file = |part: ImagePart| {
         let mut entry = Entry::new("", reader.url(&part)?);
         entry.length = Some(part.length);
         let source = Source::Image(name.to_string(), Arc::clone(&reader), part);
         Ok::<_, GetError>(File::new(String::new(), entry, source))
     };
-    Ok(Contents {
+    Ok(ResolvedFiles {
         version: parts.first().map(|named| named.digest.to_string()),
         files: parts.into_iter().map(file).collect::<Result<_, _>>()?,
-        ..Contents::default()
+        ..ResolvedFiles::default()
     })
 }
 
@@ -301,7 +301,7 @@ mod tests {
     /// A server with two pages, a file on another host, and a folder that cannot be listed.
     struct Server;
 
-    impl Access for Server {
+    impl SourceAccess for Server {
         type Error = GetError;
 
         fn failed(&self, _: String, error: GetError) -> GetError {

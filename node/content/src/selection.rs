@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dfnode_api::stale_if_error::Filters;
+use dfnode_api::stale_if_error::FileFilters;
 use glob::{Pattern, PatternError};
 use parking_lot::Mutex;
 use regex::Regex;
@@ -44,8 +44,8 @@ impl Selection {
     }
 
     /// The form in which it travels to a node.
-    pub fn filters(&self) -> Filters {
-        Filters {
+    pub fn filters(&self) -> FileFilters {
+        FileFilters {
             include: self.include.iter().map(ToString::to_string).collect(),
             exclude: self.exclude.iter().map(ToString::to_string).collect(),
             levels: self.levels,
@@ -55,7 +55,7 @@ impl Selection {
     }
 
     /// Returns `None` if a filter is malformed.
-    pub(crate) fn of(filters: &Filters) -> Option<Self> {
+    pub(crate) fn of(filters: &FileFilters) -> Option<Self> {
         let patterns = |all: &[String]| {
             all.iter()
                 .map(|it| it.parse().ok())

@@ -31,7 +31,7 @@ const NOT_FOLLOWED: &str =
 
 /// The selected files of a folder.
 #[derive(Debug, Default)]
-pub(crate) struct Files {
+pub(crate) struct SelectedFiles {
     /// By their relative paths, which have no empty, `.` or `..` part.
     pub(crate) found: BTreeMap<String, Entry>,
     /// The paths that cannot be written, and why.
@@ -58,7 +58,7 @@ pub(crate) struct Walk<'a> {
     listings: BTreeMap<String, u64>,
     /// The files that only the pages of other folders have named.
     strays: BTreeSet<String>,
-    files: Files,
+    files: SelectedFiles,
 }
 
 impl<'a> Walk<'a> {
@@ -72,7 +72,7 @@ impl<'a> Walk<'a> {
             entered: BTreeMap::new(),
             listings: BTreeMap::new(),
             strays: BTreeSet::new(),
-            files: Files::default(),
+            files: SelectedFiles::default(),
         }
     }
 
@@ -189,7 +189,7 @@ impl<'a> Walk<'a> {
 
     /// Takes the files on which no later page of an ordered listing has a bearing. `None` if there are none, or no later
     /// page. The files after the last end of a pack stay, so that packs do not depend on where the pages end.
-    pub(crate) fn take_settled(&mut self) -> Option<Files> {
+    pub(crate) fn take_settled(&mut self) -> Option<SelectedFiles> {
         let files = &mut self.files;
         files.drop_folders_namesakes();
         let last = files.found.last_key_value()?.0.clone();
@@ -217,16 +217,16 @@ impl<'a> Walk<'a> {
             return None;
         }
         let found = settled.iter().filter_map(|it| files.found.remove_entry(it));
-        Some(Files {
+        Some(SelectedFiles {
             found: found.collect(),
             unusable: std::mem::take(&mut files.unusable),
             is_filtered: files.is_filtered,
-            ..Files::default()
+            ..SelectedFiles::default()
         })
     }
 
     /// Returns the files, once there is no next page.
-    pub(crate) fn finish(self) -> Files {
+    pub(crate) fn finish(self) -> SelectedFiles {
         let mut files = self.files;
         for path in self.strays {
             if self.entered.contains_key(&format!("{path}/")) {
@@ -261,7 +261,7 @@ fn is_same_file(one: &Entry, other: &Entry) -> bool {
     is_same_url && (one.length, &one.tag) == (other.length, &other.tag)
 }
 
-impl Files {
+impl SelectedFiles {
     /// Leaves out the files that have the name of a folder.
     fn drop_folders_namesakes(&mut self) {
         let is_folder_too = |path: &&String| {
@@ -319,7 +319,7 @@ mod tests {
         Page::new(entries.collect(), next.map(str::to_owned))
     }
 
-    fn walk(selection: &Selection, pages: Vec<Page>) -> Result<Files, String> {
+    fn walk(selection: &Selection, pages: Vec<Page>) -> Result<SelectedFiles, String> {
         let mut walk = Walk::new(
             Url::parse("s3://b/").map_err(|error| error.to_string())?,
             selection,

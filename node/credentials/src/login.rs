@@ -15,7 +15,7 @@ use tracing::warn;
 use url::Url;
 
 use crate::environment::Environment;
-use crate::providers::{self, Place};
+use crate::providers::{self, DefaultEndpoint};
 
 /// A credential is renewed when half of its time has passed, and at the latest this long before it expires.
 const MAX_MARGIN: Duration = Duration::from_mins(10);
@@ -52,15 +52,15 @@ pub struct Login {
     scheme: String,
     options: Options,
     environment: Environment,
-    place: Place,
-    corrections: Mutex<Corrections>,
+    place: DefaultEndpoint,
+    corrections: Mutex<LearnedCorrections>,
     /// Locked during a lookup, so that many downloads wait for one.
-    current: tokio::sync::Mutex<Option<Current>>,
+    current: tokio::sync::Mutex<Option<CachedCredential>>,
 }
 
 /// What failures have shown.
 #[derive(Debug, Default)]
-struct Corrections {
+struct LearnedCorrections {
     /// The regions that the store has named, by bucket.
     regions: BTreeMap<String, String>,
     /// The configured roots, once the node has distrusted the server.
@@ -70,7 +70,7 @@ struct Corrections {
 }
 
 #[derive(Debug)]
-struct Current {
+struct CachedCredential {
     auth: Option<Auth>,
     /// Why there is none or no newer one, if something went wrong.
     trouble: Option<String>,
@@ -139,7 +139,7 @@ impl Login {
 
     fn at_server(&self, url: &Url) -> Url {
         let is_hub = HubPlace::of(url).is_some();
-        let Place {
+        let DefaultEndpoint {
             endpoint, region, ..
         } = self.place.clone();
         let region = region.filter(|_| !is_hub && endpoint.is_none());
@@ -211,7 +211,7 @@ impl Login {
     /// With a message for the user, if a configured credential cannot be had.
     #[dfnode_base::compiled_once]
     pub async fn auth(&self, url: &Url, max_age: Duration) -> Result<Option<Auth>, String> {
-        let is_due = |it: &Current| {
+        let is_due = |it: &CachedCredential| {
             it.renew_at.map_or_else(
                 || it.found_at.elapsed() >= max_age,
                 |at| at <= Instant::now(),
@@ -232,12 +232,12 @@ impl Login {
     async fn look_up_if(
         &self,
         url: &Url,
-        is_due: impl Fn(&Current) -> bool,
+        is_due: impl Fn(&CachedCredential) -> bool,
     ) -> Result<Option<Auth>, String> {
         let mut current = self.current.lock().await;
         if current.as_ref().is_none_or(is_due) {
             let began = Instant::now();
-            let is_early = |it: &Current| {
+            let is_early = |it: &CachedCredential| {
                 it.renew_at <= Some(began) && it.expires_at > Some(began + 2 * RENEWAL_TIMEOUT)
             };
             let limit = if current.as_ref().is_some_and(is_early) {
@@ -277,11 +277,13 @@ impl Login {
     }
 
     /// Hides the vendors' futures. Nested in those of the proxy, they exceed the compiler's limit on recursion.
-    fn boxed_look_up(&self) -> Pin<Box<dyn Future<Output = Result<Current, String>> + Send + '_>> {
+    fn boxed_look_up(
+        &self,
+    ) -> Pin<Box<dyn Future<Output = Result<CachedCredential, String>> + Send + '_>> {
         Box::pin(self.look_up())
     }
 
-    async fn look_up(&self) -> Result<Current, String> {
+    async fn look_up(&self) -> Result<CachedCredential, String> {
         let found = match &self.options.auth {
             Some(auth) => Some((auth.clone(), None)),
             None if self.options.anonymous => None,
@@ -303,7 +305,7 @@ impl Login {
                 .saturating_sub(Timestamp::now().as_second());
             Duration::from_secs(left.try_into().unwrap_or(0))
         });
-        Ok(Current {
+        Ok(CachedCredential {
             trouble: self.environment.take_trouble().filter(|_| auth.is_none()),
             auth,
             found_at: now,

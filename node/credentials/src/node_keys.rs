@@ -189,11 +189,11 @@ pub fn without_key_reason(message: &str) -> String {
 pub struct NodeKeys {
     environment: Environment,
     source: Source,
-    logins: Mutex<BTreeMap<String, Loaded>>,
+    logins: Mutex<BTreeMap<String, LoadedKey>>,
 }
 
 #[derive(Debug)]
-struct Loaded {
+struct LoadedKey {
     key: NodeKey,
     /// When its files were read.
     read_at: Instant,
@@ -315,7 +315,7 @@ impl NodeKeys {
         }
         let login = Login::new(key.url.scheme(), key.options(), environment)?;
         let login = Arc::new(login.ok_or("its scheme has no credentials")?);
-        let loaded = Loaded {
+        let loaded = LoadedKey {
             key: key.clone(),
             read_at: Instant::now(),
             login: Arc::clone(&login),

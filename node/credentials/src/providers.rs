@@ -24,7 +24,7 @@ pub(crate) type Roots = Result<Arc<[u8]>, String>;
 
 /// Where a vendor's tools would connect.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct DefaultEndpoint {
     pub(crate) endpoint: Option<String>,
     pub(crate) region: Option<String>,
     /// Whether S3's buckets are `virtual` hosts or in the `path`.
@@ -49,7 +49,11 @@ pub(crate) fn usual_sources(scheme: &str) -> Option<&'static str> {
 }
 
 /// The server that the options or else the environment name for `scheme`.
-pub(crate) fn place(scheme: &str, options: &Options, env: &Environment) -> Result<Place, String> {
+pub(crate) fn place(
+    scheme: &str,
+    options: &Options,
+    env: &Environment,
+) -> Result<DefaultEndpoint, String> {
     let needs_nothing = options.endpoint.is_some() && (options.anonymous || options.auth.is_some());
     let (endpoint, region) = match scheme {
         "s3" => match aws::Config::read(env, options).and_then(|config| config.place()) {
@@ -68,7 +72,7 @@ pub(crate) fn place(scheme: &str, options: &Options, env: &Environment) -> Resul
             };
             (env.get(&["STORAGE_EMULATOR_HOST"]).map(with_scheme), None)
         }
-        "abs" => (Azure::of(env).endpoint(), None),
+        "abs" => (AzureSettings::of(env).endpoint(), None),
         "oss" => (
             env.get(&["OSS_ENDPOINT"]),
             env.get(&["OSS_REGION", "ALIBABA_CLOUD_REGION_ID"]),
@@ -82,10 +86,10 @@ pub(crate) fn place(scheme: &str, options: &Options, env: &Environment) -> Resul
         "modelscope" => (env.get(&["MODELSCOPE_ENDPOINT", "MODELSCOPE_DOMAIN"]), None),
         _ => (None, None),
     };
-    Ok(Place {
+    Ok(DefaultEndpoint {
         endpoint: options.endpoint.clone().or(endpoint),
         region: options.region.clone().or(region),
-        ..Place::default()
+        ..DefaultEndpoint::default()
     })
 }
 
@@ -113,7 +117,7 @@ pub(crate) async fn credential(
             })
         }
         "gs" => google(options, env, context).await?,
-        "abs" => match Azure::of(env).auth() {
+        "abs" => match AzureSettings::of(env).auth() {
             Some(auth) => Some(lasting(auth)),
             None => azure(asks_metadata, context).await?,
         },
@@ -279,9 +283,9 @@ async fn azure(asks_metadata: bool, context: &Context) -> Result<Option<Found>, 
 }
 
 /// The settings of Azure's command line, under their names in a connection string.
-pub(crate) struct Azure(BTreeMap<String, String>);
+pub(crate) struct AzureSettings(BTreeMap<String, String>);
 
-impl Azure {
+impl AzureSettings {
     pub(crate) fn of(env: &Environment) -> Self {
         let text = env
             .get(&["AZURE_STORAGE_CONNECTION_STRING"])

@@ -13,7 +13,7 @@ use url::Url;
 
 use crate::environment::Environment;
 use crate::login::{Login, Options};
-use crate::providers::{Azure, bearer, key, query};
+use crate::providers::{AzureSettings, bearer, key, query};
 
 /// The keys that select a server.
 const SERVER_KEYS: &str = "AWS_ENDPOINT_URL AWS_ENDPOINT_URL_S3 AWS_REGION AWS_DEFAULT_REGION STORAGE_EMULATOR_HOST \
@@ -84,7 +84,10 @@ fn credential(url: &Url, secret: &Environment) -> (Option<Auth>, String) {
         "hf" => token(&["HF_TOKEN", "HUGGING_FACE_HUB_TOKEN", "token"]),
         "modelscope" => token(&["MODELSCOPE_API_TOKEN", "token"]),
         "gs" => token(&["GOOGLE_OAUTH_ACCESS_TOKEN", "token"]),
-        "abs" => (Azure::of(secret).auth(), "AZURE_STORAGE_CONNECTION_STRING"),
+        "abs" => (
+            AzureSettings::of(secret).auth(),
+            "AZURE_STORAGE_CONNECTION_STRING",
+        ),
         "hdfs" | "webhdfs" | "swebhdfs" => {
             let user = get("HADOOP_USER_NAME").map(|it| query("user.name", &it));
             let token = get("HDFS_DELEGATION_TOKEN").map(|it| query("delegation", &it));

@@ -14,9 +14,9 @@ const SLACK_BYTES: usize = 64;
 
 /// A stream whose reads are no longer than one chunk. hyper adapts its buffer to the reads.
 #[derive(Debug)]
-pub(super) struct Budgeted<S>(pub(super) S);
+pub(super) struct BudgetedStream<S>(pub(super) S);
 
-impl<S: AsyncRead + Unpin> AsyncRead for Budgeted<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for BudgetedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -28,7 +28,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Budgeted<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Budgeted<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for BudgetedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::budget::Share;
+use dfnode_base::budget::BudgetShare;
 use futures::future::BoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty};
@@ -23,13 +23,13 @@ use tokio::time::Instant;
 use self::health_probe::{TO_REGISTRY, question_for};
 use super::classify::is_throttled;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
-use super::dial::{CONNECT_LIMIT, DialError, Dialed, Dialer, Forwarding};
+use super::dial::{CONNECT_LIMIT, DialError, DialedConnection, Dialer, ForwardProxy};
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
 use super::refusals::{self, LoginAttempt};
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
-use crate::buffer_budget::Budgeted;
+use crate::buffer_budget::BudgetedStream;
 use crate::dial::half_closed::HalfClosedStream;
 use crate::dial::socket::AckDeadline;
 use crate::dial::stream::Stream;
@@ -104,7 +104,7 @@ struct Connector {
 pub(super) struct Connection {
     requests: SendRequest<Body>,
     ack_deadline: AckDeadline,
-    forwarding: Option<Forwarding>,
+    forwarding: Option<ForwardProxy>,
     /// Whether the server may treat further requests as those of a user who logged in.
     is_logged_in: bool,
     /// When the pool stops giving it out.
@@ -323,7 +323,7 @@ impl HttpClient {
     async fn greet(
         &self,
         origin: &Origin,
-        dialed: Dialed,
+        dialed: DialedConnection,
         began: Instant,
         request: Option<&Arc<CertificateRequest>>,
     ) -> Result<Connection, HttpError> {
@@ -366,7 +366,7 @@ async fn start(
         .allow_obsolete_multiline_headers_in_responses(true)
         // Some programs expect their own spelling of header names.
         .preserve_header_case(true)
-        .handshake(TokioIo::new(Budgeted(HalfClosedStream::new(stream))))
+        .handshake(TokioIo::new(BudgetedStream(HalfClosedStream::new(stream))))
         .await;
     let (requests, connection) = started.map_err(|error| broken(origin, &error))?;
     // Connection errors are reported through the pending request.
@@ -386,7 +386,7 @@ impl Connection {
             request.headers_mut().entry(HOST).or_insert(host);
         }
         match &self.forwarding {
-            Some(Forwarding { login }) => {
+            Some(ForwardProxy { login }) => {
                 via.add_to(request.headers_mut());
                 if let Some(login) = login {
                     request
@@ -413,7 +413,7 @@ impl Connection {
 
     /// Waits until the last response is fully read. Returns whether the connection is still open.
     pub(super) async fn is_done(&mut self) -> bool {
-        let _of_the_response = Share::take();
+        let _of_the_response = BudgetShare::take();
         self.requests.ready().await.is_ok()
     }
 

@@ -148,14 +148,14 @@ pub struct Dialer {
 
 /// A connection for requests to one origin.
 #[derive(Debug)]
-pub(super) struct Dialed {
+pub(super) struct DialedConnection {
     pub(super) stream: Stream,
-    pub(super) forwarding: Option<Forwarding>,
+    pub(super) forwarding: Option<ForwardProxy>,
 }
 
 /// Marks a connection to a forward proxy, which expects absolute URLs in requests.
 #[derive(Debug)]
-pub(super) struct Forwarding {
+pub(super) struct ForwardProxy {
     /// The `Proxy-Authorization` value.
     pub(super) login: Option<HeaderValue>,
 }
@@ -254,7 +254,7 @@ impl Dialer {
         &self,
         origin: &Origin,
         trust: &TlsTrust,
-    ) -> Result<Dialed, DialError> {
+    ) -> Result<DialedConnection, DialError> {
         let (stream, forwarding) = if origin.scheme == Scheme::Https {
             let client = HeaderMap::new();
             (
@@ -263,11 +263,11 @@ impl Dialer {
             )
         } else if let Some((proxy, stream)) = self.reach_proxy(origin, Some(trust)).await? {
             let login = proxy.login.clone();
-            (stream, Some(Forwarding { login }))
+            (stream, Some(ForwardProxy { login }))
         } else {
             (self.reach_directly(&origin.authority).await?, None)
         };
-        Ok(Dialed { stream, forwarding })
+        Ok(DialedConnection { stream, forwarding })
     }
 
     /// Resolves the host of `origin`. Returns `None` if the lookup fails or exceeds `limit`.

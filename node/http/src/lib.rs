@@ -62,5 +62,5 @@ pub use self::resume::{Resume, RetryPolicy};
 pub use self::tls::system_store::system_roots;
 pub use self::tls::trust::{OWN_CA_NAME, TrustError, crypto_provider, trusting};
 pub use self::tls::{TlsError, TlsTrust};
-pub use self::upstream_health::{Incident, Incidents, Occurrences, OutageReason, Wait};
+pub use self::upstream_health::{Incident, Incidents, Occurrences, OutageReason, OutageTimeout};
 pub use self::via::Via;

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::client::Connection;
 use super::origin::Origin;
-use crate::upstream_health::Wait;
+use crate::upstream_health::OutageTimeout;
 
 /// Maximum number of idle connections per origin. The parts of a wide read end at about the same time.
 const MAX_PER_ORIGIN: usize = 128;
@@ -19,7 +19,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-struct Idle {
+struct IdleConnections {
     connections: BTreeMap<Origin, Vec<Connection>>,
     /// Whether the expiry task is running.
     is_watched: bool,
@@ -28,7 +28,7 @@ struct Idle {
 /// Idle connections by origin. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pool {
-    idle: Arc<Mutex<Idle>>,
+    idle: Arc<Mutex<IdleConnections>>,
 }
 
 impl Pool {
@@ -46,7 +46,7 @@ impl Pool {
 
     /// Waits for a connection that another request leaves, for a request whose own is slow to open.
     pub(super) async fn take_late(&self, origin: &Origin) -> Connection {
-        sleep(Wait::LATE).await;
+        sleep(OutageTimeout::LATE).await;
         loop {
             if let Some(connection) = self.take(origin) {
                 return connection;
@@ -78,7 +78,7 @@ impl Pool {
     }
 }
 
-fn keep(idle: &Arc<Mutex<Idle>>, origin: Origin, connection: Connection) {
+fn keep(idle: &Arc<Mutex<IdleConnections>>, origin: Origin, connection: Connection) {
     let mut all = idle.lock();
     if !all.is_watched {
         all.is_watched = true;
@@ -91,7 +91,7 @@ fn keep(idle: &Arc<Mutex<Idle>>, origin: Origin, connection: Connection) {
 }
 
 /// Closes expired connections periodically, until the pool is empty.
-async fn expire(idle: Weak<Mutex<Idle>>) {
+async fn expire(idle: Weak<Mutex<IdleConnections>>) {
     loop {
         sleep(SWEEP_INTERVAL).await;
         let Some(idle) = idle.upgrade() else {

@@ -22,7 +22,7 @@ use super::held::{Held, held};
 use super::normalize;
 use super::response::Response;
 use crate::request::timeouts::Patience;
-use crate::response::body::{BodyTail, ReadError, Sink, Window};
+use crate::response::body::{BodyRange, BodyTail, ReadError, Sink};
 use crate::response::failure::of_status;
 use crate::response::head::{ContentRange, read};
 
@@ -98,7 +98,7 @@ thread_local! {
 pub fn body(bytes: &[u8]) {
     let mut input = Input(bytes);
     let [skip, take, told, keep, flags] = input.array();
-    let window = Window {
+    let window = BodyRange {
         skip: u64::from(skip),
         take: (flags % 2 == 0).then(|| u64::from(take)),
         body_bytes: (flags / 2 % 2 == 0).then(|| u64::from(told)),
@@ -154,7 +154,7 @@ pub fn body(bytes: &[u8]) {
 
 fn pump(
     chunks: Vec<Bytes>,
-    window: Window,
+    window: BodyRange,
     before: Option<&[u8]>,
     keep: usize,
 ) -> (Vec<u8>, Result<u64, SourceFailure>, BodyTail) {

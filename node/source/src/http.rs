@@ -1,7 +1,7 @@
 //! The HTTP(S) reader: turns an extent into requests and interprets the responses.
 //!
 //! It uses range requests while the server behaves consistently, and otherwise falls back to simpler requests: see
-//! [`Strategy`]. A read fails only if a plain GET would.
+//! [`ReadStrategy`]. A read fails only if a plain GET would.
 //!
 //! It tries ranges with `If-Match`, then unconditional ranges that must carry the validator, then one plain GET, and
 //! remembers a URL's step for ten minutes. It stays with the mirror that supplied the version. If no shareable version
@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::origin::Origin;
-use dfnode_http::{OutageReason, Routes, Wait};
+use dfnode_http::{OutageReason, OutageTimeout, Routes};
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
@@ -35,7 +35,7 @@ use url::Url;
 pub(crate) use self::sending::NO_PLACE;
 use super::client::{Client, Clients};
 use super::config::SourceConfig;
-use super::control::{Gate, Servers, Urgency};
+use super::control::{Gate, ServerControllers, Urgency};
 use super::events::{HeadAt, Redirects, SourceEvent};
 use super::held::{Held, held};
 use super::hubs::{Expected, Hub};
@@ -46,13 +46,13 @@ use super::sign::{HttpRules, Signer};
 use super::{SourceSetupError, is_web};
 use crate::request::auth::Auth;
 use crate::request::headers::of_caller;
-use crate::request::hints::{Hints, Key, Strategy};
+use crate::request::hints::{Hints, Key, ReadStrategy};
 use crate::request::send::{FinalResponse, RequestTarget};
 use crate::request::timeouts::Patience;
 use crate::response::body::{ReadError, Sink};
 use crate::response::failure::of_status;
 use crate::response::head::{ContentRange, is_for_one_user, read as read_head, restrict, varies};
-use crate::response::refusal_reasons::{Recipient, RefusalReasons};
+use crate::response::refusal_reasons::{ReasonOwner, RefusalReasons};
 use crate::response::retry_after::Pause;
 use crate::response::reuse::OpenResponse;
 use crate::response::validators;
@@ -78,7 +78,7 @@ pub(crate) struct HttpReader {
     pub(crate) patience: Patience,
     pub(crate) reasons: RefusalReasons,
     hints: Hints,
-    pub(crate) servers: Servers,
+    pub(crate) servers: ServerControllers,
 }
 
 impl HttpReader {
@@ -91,7 +91,7 @@ impl HttpReader {
             clients: Clients::new(config.clone(), Arc::clone(routes))?,
             reasons: RefusalReasons::default(),
             hints: Hints::default(),
-            servers: Servers::default(),
+            servers: ServerControllers::default(),
         })
     }
 
@@ -104,7 +104,7 @@ impl HttpReader {
     ) -> Result<u64, ReadError> {
         let redirects = Arc::clone(&sink.redirects);
         let context = self.context_with(endpoint, request, redirects, request.urgency())?;
-        let read = Read {
+        let read = HttpRead {
             context,
             sink,
             parents: request.parents.as_deref(),
@@ -126,7 +126,7 @@ impl HttpReader {
 
     /// Whether the server is not known to refuse ranges for this request.
     pub(crate) fn takes_ranges(&self, request: &ReadRequest) -> bool {
-        self.hints.strategy(Key::of(request)) < Strategy::Whole
+        self.hints.strategy(Key::of(request)) < ReadStrategy::Whole
     }
 
     fn open_response(&self, request: &ReadRequest) -> Option<Arc<OpenResponse>> {
@@ -200,7 +200,7 @@ impl HttpReader {
                 auth,
                 url: &what.url,
             },
-            recipient: Recipient {
+            recipient: ReasonOwner {
                 request,
                 reasons: &self.reasons,
             },
@@ -227,7 +227,7 @@ pub(super) struct RequestContext<'a> {
     expected: Option<&'a Expected>,
     first_response: Option<&'a FirstResponse>,
     signer: Signer<'a>,
-    recipient: Recipient<'a>,
+    recipient: ReasonOwner<'a>,
     has_secrets: bool,
     client: Client,
     start: RequestTarget,
@@ -296,7 +296,7 @@ impl RequestContext<'_> {
         self.http.patience
     }
 
-    pub(super) async fn outage_reason(&self, wait: Wait) -> OutageReason {
+    pub(super) async fn outage_reason(&self, wait: OutageTimeout) -> OutageReason {
         self.client.outage_reason(&self.start.url, wait).await
     }
 
@@ -390,7 +390,7 @@ impl RequestContext<'_> {
     }
 }
 
-struct Read<'a> {
+struct HttpRead<'a> {
     context: RequestContext<'a>,
     sink: &'a Sink,
     parents: Option<&'a Parents>,
@@ -398,14 +398,14 @@ struct Read<'a> {
     request: &'a ReadRequest,
 }
 
-impl Read<'_> {
+impl HttpRead<'_> {
     async fn run(&self) -> Result<u64, ReadError> {
         let SourceRequest { extent, plain, .. } = self.context.request;
         match extent {
-            Extent::Probe if *plain => self.plain(Strategy::Once).await,
+            Extent::Probe if *plain => self.plain(ReadStrategy::Once).await,
             Extent::Probe => self.probe().await,
             Extent::Blocks { run, .. } if run.is_empty() => Ok(0),
-            Extent::Blocks { meta, .. } if meta.single => self.plain(Strategy::Once).await,
+            Extent::Blocks { meta, .. } if meta.single => self.plain(ReadStrategy::Once).await,
             Extent::Blocks { meta, run } => {
                 let range = self.request.within(meta.layout.range_of_run(run));
                 self.part_through(meta, range).await

@@ -4,7 +4,7 @@
 
 pub use dfnode_base::IMAGE_REGISTRY;
 
-use crate::share::{Label, Name, Target};
+use crate::share::{Name, Target, VersionLabel};
 
 /// Stands for the tag of an image that is named by its digest. As in engines, a digest makes any tag irrelevant.
 const ANY_TAG: &str = "sha256";
@@ -23,7 +23,7 @@ impl Name {
     }
 }
 
-impl Label {
+impl VersionLabel {
     /// The digest that it is in the name of an image.
     pub fn digest(&self) -> String {
         format!("sha256:{self}")

@@ -55,7 +55,7 @@ use bytes::Bytes;
 use dfnode_base::limits::Meter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
-use dfnode_http::{HttpClient, OutageReason, Routes, Wait};
+use dfnode_http::{HttpClient, OutageReason, OutageTimeout, Routes};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -71,7 +71,7 @@ pub use self::backends::{
 pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
 pub use self::content_name::{ContentName, authority};
-use self::control::Flow;
+use self::control::ResponseMeter;
 pub use self::control::{ConnectionCaps, Gate, Reply, Responder, Urgency};
 use self::events::Redirects;
 pub use self::events::{Confirmed, HeadAt, SourceEvent};
@@ -80,7 +80,7 @@ use self::http::{Endpoint, HttpReader};
 use self::hubs::{Grants, Listings, Lookups};
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
-pub use self::ranged::Description;
+pub use self::ranged::FileStat;
 pub use self::redact::Redacted;
 pub use self::request::auth::{Auth, is_credentialed, secrets};
 pub use self::request::header_role::HeaderRole;
@@ -92,7 +92,7 @@ pub use self::request::{PROBE_BYTES, ReadRequest, SourceRequest};
 use self::response::body::{ReadError, Sink, StallReporter};
 pub use self::response::failure::{PROXY_REFUSAL, of_status};
 pub use self::response::head::{is_for_one_user, named_version, validated_version, varies};
-use self::response::refusal_reasons::Topic;
+use self::response::refusal_reasons::ReasonKey;
 pub use self::response::refusal_reasons::{one_line, reason_of};
 pub use self::response::resumable::{ReadStep, ResumableRead};
 pub use self::response::retry_after::Pause;
@@ -229,7 +229,7 @@ impl Source {
 
     /// Returns when something may stand in for the answer of the request's server. Run it beside the request.
     #[doc(hidden)]
-    pub async fn outage_reason(&self, request: &ReadRequest, wait: Wait) -> OutageReason {
+    pub async fn outage_reason(&self, request: &ReadRequest, wait: OutageTimeout) -> OutageReason {
         // Only the server matters, but only a file has a web address.
         let mut file = request.what.url.clone();
         if file.path().ends_with('/') {
@@ -271,13 +271,13 @@ impl Source {
     /// The reason with which a store or hub has just answered `request` with `status`. It is only for that caller.
     #[doc(hidden)]
     pub fn reason(&self, request: &ReadRequest, status: u16) -> Option<String> {
-        self.http.reasons.get(Topic::failure(request, status))
+        self.http.reasons.get(ReasonKey::failure(request, status))
     }
 
     /// The region of the bucket of `url`, if its store has just corrected a request with this key.
     #[doc(hidden)]
     pub fn corrected_region(&self, url: &Url, auth: &Auth) -> Option<String> {
-        self.http.reasons.get(Topic::region(url, auth)?)
+        self.http.reasons.get(ReasonKey::region(url, auth)?)
     }
 
     /// Resolves the host of `url`, if possible within `limit`.
@@ -347,14 +347,14 @@ impl Source {
         }
         let began = Instant::now();
         loop {
-            sink.flow = Some(Flow::new(Arc::clone(gate.server())));
+            sink.flow = Some(ResponseMeter::new(Arc::clone(gate.server())));
             let (endpoint, asked) = (endpoint_of(&request.what.url)?, Instant::now());
             let outcome = self.http.read(endpoint, request, sink).await;
             let is_forbidden = matches!(
                 outcome,
                 Err(ReadError::Failed(SourceFailure::Refused { status: 403 }))
             );
-            let has_begun = sink.flow.as_ref().is_some_and(Flow::has_begun);
+            let has_begun = sink.flow.as_ref().is_some_and(ResponseMeter::has_begun);
             if !is_forbidden || has_begun || !may_be_one_too_many(&gate, request, began, asked) {
                 return outcome;
             }

@@ -21,13 +21,13 @@ pub(crate) const MAX_CHUNK_BYTES: u64 = 8 * 1024 * 1024;
 
 /// One state of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Description {
+pub struct FileStat {
     pub(crate) length: u64,
     /// Stands in for an entity tag.
     tag: String,
 }
 
-impl Description {
+impl FileStat {
     /// Describes a file whose `version` is any text that changes with its content.
     pub fn new(length: u64, version: &str) -> Self {
         let hash = blake3::hash(format!("{length} {version}").as_bytes());
@@ -63,7 +63,7 @@ impl Description {
 /// A file at such a source.
 pub(crate) trait Ranged: Send + Sync {
     /// Describes the file as it is now.
-    fn describe(&self) -> SourceFuture<'_, Description>;
+    fn describe(&self) -> SourceFuture<'_, FileStat>;
 
     /// Reads a range of the file as it is now. This checks the right to read, which describing need not.
     fn read(&self, range: Range<u64>) -> SourceFuture<'_, Bytes>;

@@ -25,7 +25,7 @@ use super::control::Urgency;
 use super::hubs::{Expected, Hub};
 use super::pack::Pack;
 use super::parent::Parents;
-use super::parent::protocol::Reason;
+use super::parent::protocol::FallbackReason;
 use super::parts::Role;
 use super::redact::Redacted;
 use super::response::FirstResponse;
@@ -248,7 +248,7 @@ impl ReadRequest {
     ) -> Self {
         match parents.filter(|_| !matches!(self.what.extent, Extent::Validate { .. })) {
             Some(parents) if may_cross() => self.parents = Some(Arc::clone(parents)),
-            Some(parents) => parents.count(Reason::UnfitRequest),
+            Some(parents) => parents.count(FallbackReason::UnfitRequest),
             None => {}
         }
         self

@@ -54,7 +54,7 @@ pub struct Name(String);
 /// What a user calls one version of a name, such as `step-1200`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Label(String);
+pub struct VersionLabel(String);
 
 /// What a `dfnode://` URL means.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +65,7 @@ pub enum Target {
     /// The newest version.
     Name(Name),
     /// The newest version with this label, written `NAME@LABEL`.
-    Labelled(Name, Label),
+    Labelled(Name, VersionLabel),
 }
 
 impl Address {
@@ -124,7 +124,7 @@ impl Name {
     }
 
     /// Returns the URL of the version with this label, or else of the name.
-    pub fn url_with(&self, label: Option<&Label>) -> Url {
+    pub fn url_with(&self, label: Option<&VersionLabel>) -> Url {
         let Some(label) = label else {
             return self.url();
         };
@@ -198,7 +198,7 @@ impl FromStr for Name {
     }
 }
 
-impl FromStr for Label {
+impl FromStr for VersionLabel {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -240,7 +240,7 @@ impl fmt::Display for Name {
     }
 }
 
-impl fmt::Display for Label {
+impl fmt::Display for VersionLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -264,7 +264,7 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(Address, Name, Label);
+as_text!(Address, Name, VersionLabel);
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{Credential, Refusals, is_denial, task_of};
+use dfnode_api::access::{CredentialHash, SourceRefusals, is_denial, task_of};
 use dfnode_api::get::Fetch;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
@@ -44,7 +44,7 @@ const CLOCK_STEP: Duration = Duration::from_millis(1);
 
 /// A response with content.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Content {
+pub(crate) struct ContentResponse {
     pub(crate) version: VersionId,
     /// Whether its headers, and those of its redirects, let everybody have it.
     pub(crate) is_public: bool,
@@ -84,7 +84,7 @@ pub(crate) struct Answers {
     credential_key: [u8; 32],
     news: Arc<Notifications>,
     /// The responses from which a job has built a public pack. Each confirms its file once, when the job takes that out.
-    pub(crate) packed: ExpiringMap<TaskId, (Content, Freshness)>,
+    pub(crate) packed: ExpiringMap<TaskId, (ContentResponse, Freshness)>,
     /// Signals every change.
     pub(crate) changes: watch::Sender<()>,
 }
@@ -135,8 +135,8 @@ impl Answers {
         self.table.lock().is_empty()
     }
 
-    pub(crate) fn credential_of(&self, request: &Fetch) -> Credential {
-        Credential::of(request, &self.credential_key)
+    pub(crate) fn credential_of(&self, request: &Fetch) -> CredentialHash {
+        CredentialHash::of(request, &self.credential_key)
     }
 
     /// The refusals that stand against a request.
@@ -144,14 +144,14 @@ impl Answers {
         &self,
         request: &Fetch,
         confirmed: Option<LastConfirmation>,
-    ) -> Refusals {
+    ) -> SourceRefusals {
         let file = if self.is_empty() {
             None
         } else {
             file_of(request)
         };
         let Some(file) = file else {
-            return Refusals::default();
+            return SourceRefusals::default();
         };
         let (credential, untagged) = (self.credential_of(request), untagged(request));
         let stands = |asker| {
@@ -179,14 +179,14 @@ impl Answers {
             })
         };
         let anonymous = stands(Asker::Anybody) || stands(Asker::AnybodyHere);
-        Refusals {
+        SourceRefusals {
             own: stands(Asker::of(credential)) || anonymous && !credential.is_secret(),
             anonymous,
         }
     }
 
     /// Whether the source may have refused this credential before the node started, and has not answered it since.
-    pub(crate) fn may_have_refused(&self, file: TaskId, credential: Credential) -> bool {
+    pub(crate) fn may_have_refused(&self, file: TaskId, credential: CredentialHash) -> bool {
         let table = self.table.lock();
         table.get(file, Asker::Forgotten).is_some()
             && table.get(file, Asker::of(credential)).is_none()
@@ -273,7 +273,7 @@ impl Answers {
         &self,
         store: &Store,
         request: &Fetch,
-        content: Content,
+        content: ContentResponse,
     ) -> Option<TaskId> {
         if !content.is_public && self.is_empty() {
             return None;

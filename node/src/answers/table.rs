@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dfnode_api::access::Credential;
+use dfnode_api::access::CredentialHash;
 use dfnode_tracker::{TaskId, VersionId};
 
 /// The limit on the answers. Beyond it an eighth is dropped: first those that protect the least, and then the oldest.
@@ -18,11 +18,11 @@ pub(super) enum Asker {
     /// Some credential, before the node started. The disk has no hashes of credentials.
     Forgotten,
     /// A caller with these secrets, or without any and with these headers.
-    With(Credential),
+    With(CredentialHash),
 }
 
 impl Asker {
-    pub(super) fn of(credential: Credential) -> Self {
+    pub(super) fn of(credential: CredentialHash) -> Self {
         Self::With(if credential.is_secret() {
             credential.without_choice()
         } else {

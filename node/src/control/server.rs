@@ -24,7 +24,7 @@ use super::wire::{
     DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, NO_SUCH_REQUEST, Reply, Request, decode,
     encode,
 };
-use crate::ops::{AnnounceRemoval, Call, Principal, Right, Stop, may};
+use crate::ops::{AnnounceRemoval, Call, Principal, Right, StopOperation, may};
 
 /// The limit on connections of all users together.
 const MAX_CONNECTIONS: usize = 4096;
@@ -273,7 +273,7 @@ impl Connection {
     }
 
     async fn shutdown<S: Service>(&mut self, service: &S) -> Result<(), Disconnected> {
-        if let Err(error) = may::<Stop>(self.principal()) {
+        if let Err(error) = may::<StopOperation>(self.principal()) {
             return self.refuse(error.message).await;
         }
         info!(uid = self.caller.uid, "asked to stop");

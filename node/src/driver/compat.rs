@@ -3,7 +3,7 @@
 //! Another host may use the same id for a different file. Such a task is therefore used only if the local source
 //! confirms its version or is unreachable.
 
-use dfnode_api::access::{Answer, is_denial, task_of, task_of_url};
+use dfnode_api::access::{AuthorizationAnswer, is_denial, task_of, task_of_url};
 use dfnode_api::get::{Fetch, SourcePolicy};
 use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
@@ -41,9 +41,12 @@ impl LegacyTask {
         let (version, asked) = (meta.version, Instant::now());
         let question = request.for_source(Extent::Validate { meta }, Vec::new());
         request.seen = match ask(context, question).await {
-            Answer::Same => Some((version, asked)),
-            Answer::Failed(failure) if !is_denial(&failure) => None,
-            Answer::Other | Answer::Newer | Answer::Varies | Answer::Failed(_) => return None,
+            AuthorizationAnswer::Same => Some((version, asked)),
+            AuthorizationAnswer::Failed(failure) if !is_denial(&failure) => None,
+            AuthorizationAnswer::Other
+            | AuthorizationAnswer::Newer
+            | AuthorizationAnswer::Varies
+            | AuthorizationAnswer::Failed(_) => return None,
         };
         Some(request)
     }

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use super::activity::Activity;
 use super::memory_windows::Windows;
-use super::stats::{Bypass, Stats};
+use super::stats::{BypassReason, Stats};
 use crate::answers::Answers;
 use crate::callbacks::notifications::Notifications;
 use crate::config::LimitsConfig;
@@ -130,7 +130,7 @@ impl DriverContext {
     }
 
     /// Counts a download that goes past the cluster.
-    pub(super) fn count_bypass(&self, why: Bypass) {
+    pub(super) fn count_bypass(&self, why: BypassReason) {
         why.count(&self.metrics, 1);
     }
 
@@ -150,7 +150,7 @@ impl DriverContext {
 }
 
 /// The pure state machines that decide about tasks. The loop performs their outputs.
-pub(super) struct Machines {
+pub(super) struct StateMachines {
     pub(super) tracker: LocalTracker,
     pub(super) access: Access,
 }

@@ -49,7 +49,7 @@ pub(crate) use self::activity::Activity;
 use self::callers::Callers;
 pub(crate) use self::callers::{DownloadJob, has_host};
 pub(crate) use self::commands::Command;
-use self::context::{Context, Machines};
+use self::context::{Context, StateMachines};
 pub(crate) use self::context::{DriverContext, Limits, NodeInfo};
 use self::exchange::Exchange;
 pub(crate) use self::mesh::Joining;
@@ -84,7 +84,7 @@ pub(crate) struct Driver {
     context: Arc<DriverContext>,
     inputs: Inputs,
     reports: mpsc::Receiver<Report>,
-    machines: Machines,
+    machines: StateMachines,
     mesh: Mesh,
     tasks: Tasks,
     exchange: Exchange,
@@ -128,7 +128,7 @@ impl Driver {
         Self {
             inputs,
             reports,
-            machines: Machines { tracker, access },
+            machines: StateMachines { tracker, access },
             mesh: Mesh::start(
                 Context::new(&context, &channel, Report::Mesh),
                 gossip,

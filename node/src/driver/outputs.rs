@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::Driver;
 use super::exchange::{ReceivedBlock, SendKey};
-use super::stats::Bypass;
+use super::stats::BypassReason;
 use super::tasks::VersionChange;
 
 impl Driver {
@@ -203,7 +203,7 @@ impl Driver {
                     .handle_failed(now, &mut self.machines, task, &failure);
             }
             TaskEvent::Alone => {
-                self.context.count_bypass(Bypass::NoCoordinator);
+                self.context.count_bypass(BypassReason::NoCoordinator);
                 warn!(url = %tasks.url(task), task = %task.short(), "the host that schedules this download does not answer; reading the source independently of other hosts");
             }
             TaskEvent::NotAlone => {

@@ -81,7 +81,7 @@ impl Stats {
         let stats = Arc::<Self>::default();
         let counted = Arc::clone(&stats);
         metrics.add_rows(move || counted.rows());
-        for why in Bypass::ALL {
+        for why in BypassReason::ALL {
             why.count(metrics, 0);
         }
         for why in SeparationReason::ALL {
@@ -98,7 +98,7 @@ impl Stats {
 
 /// Why a download reads the source past the cluster.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Bypass {
+pub(super) enum BypassReason {
     /// The caller wants the source alone, or brings a file that only this host has.
     SourceOnly,
     /// The cache cannot store the file.
@@ -113,7 +113,7 @@ pub(super) enum Bypass {
     Sparse,
 }
 
-impl Bypass {
+impl BypassReason {
     const ALL: [Self; 6] = [
         Self::SourceOnly,
         Self::NoSpace,

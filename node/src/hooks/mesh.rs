@@ -65,7 +65,7 @@ impl Mesh<'_> {
 
 /// A connection to a member that runs, for one operation.
 #[derive(Debug)]
-pub struct Connected(requests::Opened);
+pub struct Connected(requests::RequestConnection);
 
 impl Connected {
     /// Runs the operation. Returns `None` if that fails. The caller limits the time.

@@ -9,7 +9,7 @@ use tokio::time::{Duration, Instant, timeout};
 use url::Url;
 
 use super::Hooks;
-use crate::answers::Content;
+use crate::answers::ContentResponse;
 use crate::driver::Command;
 
 /// How long a refused client waits for the source to confirm the refusal.
@@ -70,7 +70,7 @@ impl Hooks<'_> {
             && let Some(meta) = Meta::of(&at.head, [0; 32])
         {
             let is_public = meta.public && !ops.host_local.is_any_here(&redirects).await;
-            let content = Content {
+            let content = ContentResponse {
                 version: meta.version,
                 is_public,
                 was_private: false,

@@ -56,7 +56,7 @@ pub(super) async fn keep_here(
 
 /// How far a member has got.
 #[derive(Debug, Clone, Copy, Default)]
-struct Progress {
+struct SyncPosition {
     position: u64,
     retry_at: Option<Instant>,
 }
@@ -68,7 +68,7 @@ pub(crate) async fn spread_answers(node: Weak<Operations>) {
     };
     let (mut changes, mut told) = (
         answers.changes.subscribe(),
-        BTreeMap::<PeerId, Progress>::new(),
+        BTreeMap::<PeerId, SyncPosition>::new(),
     );
     while answers.shared_end() == 0 {
         let _ = changes.changed().await;
@@ -117,8 +117,8 @@ async fn tell(
     answers: &Answers,
     transport: &Transport,
     member: &Member,
-    progress: Progress,
-) -> Progress {
+    progress: SyncPosition,
+) -> SyncPosition {
     let end = answers.shared_end();
     if progress.position >= end || progress.retry_at.is_some_and(|at| Instant::now() < at) {
         return progress;
@@ -133,7 +133,7 @@ async fn tell(
     };
     let pause = match sending.await {
         Ok(()) => {
-            return Progress {
+            return SyncPosition {
                 position,
                 retry_at: None,
             };
@@ -142,7 +142,7 @@ async fn tell(
         Err(_) => CHECK_PERIOD,
     };
     let retry_at = Some(Instant::now() + pause);
-    Progress {
+    SyncPosition {
         retry_at,
         ..progress
     }

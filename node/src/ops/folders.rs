@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::get::{Caller, Fetch, GetError, SourcePolicy};
 use dfnode_api::principal::Principal;
-use dfnode_api::stale_if_error::{Filters, Meaning};
+use dfnode_api::stale_if_error::{FileFilters, StaleResolution};
 use dfnode_http::classify;
 use dfnode_source::pack::{PackedFile, is_in_store};
 use dfnode_source::{Inspection, Page, is_web};
@@ -35,7 +35,7 @@ pub struct Recall {
     /// The folder or file.
     pub request: Fetch,
     /// The files that the caller wants.
-    pub filters: Filters,
+    pub filters: FileFilters,
 }
 
 /// Asks a source about a file without downloading it.
@@ -173,7 +173,7 @@ pub(super) async fn recall(
     node: Arc<Operations>,
     who: Principal,
     Recall { request, filters }: Recall,
-) -> Result<Option<(Page, Meaning)>, OpError> {
+) -> Result<Option<(Page, StaleResolution)>, OpError> {
     let settings = node.settings.borrow().of_sources();
     Ok(Box::pin(
         node.sources

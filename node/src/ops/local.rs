@@ -153,9 +153,13 @@ pub(super) async fn checkup(
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Stop;
+pub(crate) struct StopOperation;
 
-pub(super) async fn stop(node: Arc<Operations>, _: Principal, _: Stop) -> Result<(), OpError> {
+pub(super) async fn stop(
+    node: Arc<Operations>,
+    _: Principal,
+    _: StopOperation,
+) -> Result<(), OpError> {
     node.leave.cancel();
     Ok(())
 }

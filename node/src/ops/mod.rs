@@ -44,7 +44,9 @@ pub(crate) use self::layers::watch_containerd;
 pub use self::local::ListTasksAfter;
 #[doc(hidden)]
 pub use self::local::{CountFiles, ShowParentBytes};
-pub(crate) use self::local::{ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, Stop};
+pub(crate) use self::local::{
+    ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, StopOperation,
+};
 #[doc(hidden)]
 pub use self::notes::SoughtTask;
 pub(crate) use self::notes::{FindAnyFiles, FindFiles, SilentMembers, Topic};
@@ -55,7 +57,7 @@ pub use self::outputs::OfferOutput;
 use self::ranges::FindRanges;
 #[doc(hidden)]
 pub use self::refusal_reasons::{ShowReason, ShowUpstreamHub};
-pub(crate) use self::removal::{AnnounceRemoval, Remove};
+pub(crate) use self::removal::{AnnounceRemoval, RemoveOperation};
 use self::row::Row;
 pub(crate) use self::table::Table;
 use crate::Warning;
@@ -67,7 +69,7 @@ use crate::web::pages;
 pub use crate::web::pages::answer;
 pub use dfnode_api::principal::{Principal, Right};
 #[doc(hidden)]
-pub use dfnode_api::stale_if_error::{Filters, Meaning};
+pub use dfnode_api::stale_if_error::{FileFilters, StaleResolution};
 #[doc(hidden)]
 pub use dfnode_source::Inspection;
 pub use dfnode_source::{Entry, Page};
@@ -86,11 +88,11 @@ crate::operations! {
         "tasks":             ListTasks        => Vec<TaskView>,                       View,   local::tasks;
         "tasks-after":       ListTasksAfter   => Vec<TaskView>,                       View,   local::tasks_after;
         "checkup":           RunCheckup       => Option<Checkup>,                     Use,    local::checkup;
-        "stop":              Stop             => (),                                  Manage, local::stop;
-        "remove":            Remove           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
+        "stop":              StopOperation             => (),                                  Manage, local::stop;
+        "remove":            RemoveOperation           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
         "announce-removal":  AnnounceRemoval  => Result<RemoveOutcome, RemoveError>,  Manage, removal::announce;
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
-        "recall":            Recall           => Option<(Page, Meaning)>,             Use,    folders::recall;
+        "recall":            Recall           => Option<(Page, StaleResolution)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
         "renew-access":      RenewAccess      => bool,                                Use,    folders::renew_access;
         "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;

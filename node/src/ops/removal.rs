@@ -13,12 +13,12 @@ use crate::packs::{self, IfFull};
 
 /// Removes a task from this node, if the principal may see it.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Remove(pub(crate) TaskName);
+pub(crate) struct RemoveOperation(pub(crate) TaskName);
 
 pub(super) async fn remove(
     node: Arc<Operations>,
     who: Principal,
-    Remove(what): Remove,
+    RemoveOperation(what): RemoveOperation,
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
     remove_task(&node, who, what, false).await
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dfnode_api::policy::Blocked;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_store::Store;
-use dfnode_store::packs::{DigestStart, Row, start_of};
+use dfnode_store::packs::{DigestStart, PackEntry, start_of};
 use dfnode_store::whole_digest::{Algorithm, Hasher};
 use dfnode_tracker::{Digest, TaskId};
 
@@ -55,7 +55,7 @@ async fn candidates(
     pack: TaskId,
     algorithm: Algorithm,
     sought: &BTreeSet<DigestStart>,
-) -> Option<Vec<(Row, Digest)>> {
+) -> Option<Vec<(PackEntry, Digest)>> {
     let own = store.clone();
     let saved = spawn_blocking(move || own.pack_digests(pack, algorithm))
         .await
@@ -85,7 +85,7 @@ async fn candidates(
 }
 
 /// The bytes of each file. An incomplete pack lacks some.
-async fn read_files(store: &Store, pack: TaskId, rows: &[Row]) -> Option<Vec<Option<Bytes>>> {
+async fn read_files(store: &Store, pack: TaskId, rows: &[PackEntry]) -> Option<Vec<Option<Bytes>>> {
     let meta = store.summary(pack)?.meta;
     let whole = store
         .read_bytes(pack, &meta, 0..meta.layout.length()?)

@@ -12,7 +12,7 @@ use super::holders::ask_members;
 use super::unpack::{IfFull, single_out_task};
 use crate::callbacks::unpacker::Unpacker;
 use crate::driver::Command;
-use crate::ops::{Operations, Remove};
+use crate::ops::{Operations, RemoveOperation};
 
 impl Unpacker for Weak<Operations> {
     fn ask_members(&self, request: Arc<Fetch>) -> BoxFuture<'static, bool> {
@@ -56,7 +56,7 @@ async fn obey_removal(node: &Operations, task: TaskId, announced_ms: u64) -> Opt
         .iter()
         .all(|it| node.removals.spares(it.for_node(), announced_ms));
     if !are_spared {
-        let removal = Remove(TaskName::Id(task));
+        let removal = RemoveOperation(TaskName::Id(task));
         drop(node.table.call(Principal::Program, removal).await);
     }
     Some(())

@@ -14,12 +14,12 @@ pub(super) struct Hints {
     /// Whether a hinted host has had a file, so that one which it lacks is probably in no pack.
     pub(super) has_hit: AtomicBool,
     /// Held while further members are asked.
-    pub(super) search: Mutex<Search>,
+    pub(super) search: Mutex<SearchStats>,
 }
 
 /// How many files were sought among further members, and the last member that had one.
 #[derive(Default)]
-pub(super) struct Search {
+pub(super) struct SearchStats {
     pub(super) count: u32,
     pub(super) found: Option<Member>,
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dfnode_api::access::{Credential, task_of};
+use dfnode_api::access::{CredentialHash, task_of};
 use dfnode_api::get::Fetch;
 use dfnode_base::ambient::random_bytes;
 use dfnode_source::Page;
@@ -42,7 +42,7 @@ impl ListedPages {
     fn key_of(&self, uid: u32, folder: &Fetch) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(&uid.to_le_bytes());
-        hasher.update(Credential::of(folder, &self.key).as_bytes());
+        hasher.update(CredentialHash::of(folder, &self.key).as_bytes());
         hasher.update(task_of(folder, None).as_bytes());
         hasher.finalize().into()
     }

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 
 use super::digests::digest_of;
 use super::{reuse, unpack};
-use crate::answers::Content;
+use crate::answers::ContentResponse;
 use crate::driver::Command;
 use crate::ops::Operations;
 
@@ -103,7 +103,7 @@ pub(super) async fn recheck(
     request: &Fetch,
     files: &[&PackedFile],
 ) -> Result<(), SourceFailure> {
-    let store = Store {
+    let store = StoreClient {
         node,
         request,
         limits: &[],
@@ -167,7 +167,7 @@ impl Reader {
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
         }
-        let store = Store {
+        let store = StoreClient {
             node,
             request: &self.request,
             limits: &request.limits,
@@ -264,14 +264,14 @@ fn sooner(one: Freshness, other: Freshness) -> Freshness {
 
 /// One caller's way to the store.
 #[derive(Clone, Copy)]
-struct Store<'a> {
+struct StoreClient<'a> {
     node: &'a Operations,
     request: &'a Fetch,
     limits: &'a [Limiter],
     gathered: Option<&'a AtomicU64>,
 }
 
-impl Store<'_> {
+impl StoreClient<'_> {
     /// Has the caller read one of the first `files` that the store refuses without a login, if there is one.
     async fn check_private_file(
         self,
@@ -279,7 +279,7 @@ impl Store<'_> {
     ) -> Result<Option<Freshness>, SourceFailure> {
         let mut anonymous = self.request.clone();
         anonymous.drop_login();
-        let without_login = Store {
+        let without_login = StoreClient {
             request: &anonymous,
             ..self
         };
@@ -331,7 +331,7 @@ impl Store<'_> {
         let refused =
             |failure: &&SourceFailure| answers.note_failure(&cache, &request, failure, true);
         let found = outcome.as_ref().inspect_err(refused).ok()?;
-        let content = Content {
+        let content = ContentResponse {
             version: file.version(),
             is_public: found.is_public,
             was_private: false,

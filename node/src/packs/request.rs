@@ -7,7 +7,7 @@ use dfnode_api::access::task_of;
 use dfnode_api::get::{Fetch, GetError};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::pack::{self, Pack, PackedFile, ReusedBytes, WORTH_ONE_IN};
-use dfnode_store::packs::{Row, Table};
+use dfnode_store::packs::{PackContents, PackEntry};
 use tokio::sync::{Mutex, Semaphore};
 use url::Url;
 
@@ -87,7 +87,7 @@ pub(crate) async fn prepare(
         hasher.update(task.as_bytes());
         hasher.update(file.version().as_bytes());
         hasher.update(&file.length.to_le_bytes());
-        rows.push(Row {
+        rows.push(PackEntry {
             task,
             path: file.path.clone(),
             length: file.length,
@@ -97,7 +97,7 @@ pub(crate) async fn prepare(
     let has_same_readers =
         has_same_readers.contains(&true) && request.max_age != Some(Duration::ZERO);
     // No listing, neighbour or earlier pack undoes a refusal.
-    let is_refused = |row: &Row| {
+    let is_refused = |row: &PackEntry| {
         if node.answers.is_empty() {
             return false;
         }
@@ -123,7 +123,7 @@ pub(crate) async fn prepare(
         task_of(&request, None),
         rows.iter().map(|it| it.task).collect(),
     );
-    let table = Table {
+    let table = PackContents {
         folder: folder.to_string(),
         listed_at_ms: store.clock().before(age),
         rows,

@@ -107,7 +107,7 @@ async fn read(
 }
 
 /// A search for some files of a pack.
-struct Search<'a> {
+struct FileSearch<'a> {
     pack: &'a Pack,
     tasks: &'a [TaskId],
     wanted: &'a [usize],
@@ -126,7 +126,7 @@ pub(super) async fn find(
     let Some(store) = node.store.upgrade().filter(|_| !wanted.is_empty()) else {
         return Ok([0; 2]);
     };
-    let mut search = Search {
+    let mut search = FileSearch {
         pack,
         tasks,
         wanted,
@@ -146,7 +146,7 @@ pub(super) async fn find(
     Ok(bytes)
 }
 
-impl Search<'_> {
+impl FileSearch<'_> {
     fn names(&self, indexes: &[usize]) -> Vec<(TaskId, VersionId)> {
         let name = |&index: &usize| (self.tasks[index], self.pack.files[index].version());
         indexes.iter().map(name).collect()

@@ -12,8 +12,8 @@ use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::authority;
 use dfnode_source::pack::{Pack, PackedFile};
-use dfnode_store::loose::Room;
-use dfnode_store::packs::{InPack, Table};
+use dfnode_store::loose::DiskAllowance;
+use dfnode_store::packs::{InPack, PackContents};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{About, Pin, Store};
 use dfnode_tracker::TaskId;
@@ -139,7 +139,7 @@ pub(super) async fn unpack(
     }
     let (commands, own, flushing) = (node.commands.clone(), store.clone(), store.clone());
     let settle = move || {
-        let is_settled = own.settle(task, Room::Spare);
+        let is_settled = own.settle(task, DiskAllowance::Spare);
         if !is_settled {
             own.touch(pack);
         }
@@ -160,7 +160,7 @@ pub(super) async fn unpack(
         if spawn_blocking(move || own.can_dissolve(pack)).await.ok()? {
             dissolve(node, &store, pack, IfFull::KeepPack).await.ok()?;
         }
-        let settling = spawn_blocking(move || store.settle(task, Room::Any));
+        let settling = spawn_blocking(move || store.settle(task, DiskAllowance::Any));
         settling.await.ok()?;
     }
     let store = Weak::clone(&node.store);
@@ -235,7 +235,7 @@ pub(super) async fn salvage(
     }
     let settle = move || {
         for task in entered {
-            store.settle(task, Room::Spare);
+            store.settle(task, DiskAllowance::Spare);
         }
     };
     spawn_blocking(settle).await.ok()
@@ -295,7 +295,7 @@ pub(super) async fn dissolve(
     let finishing = async move {
         let (own, has_files) = (store.clone(), !entered.is_empty());
         let copying = spawn_blocking(move || {
-            entered.retain(|it| !own.settle(it.0, Room::Spare));
+            entered.retain(|it| !own.settle(it.0, DiskAllowance::Spare));
             (leaving.copy(entered), leaving)
         });
         let (are_copied, leaving) = copying.await.ok()?;
@@ -399,7 +399,7 @@ pub(crate) async fn single_out(
 }
 
 /// The first file of a pack that is meant, and whether all are.
-fn meant_of(table: &Table, is_meant: &dyn Fn(&Url) -> bool) -> Option<(Url, bool)> {
+fn meant_of(table: &PackContents, is_meant: &dyn Fn(&Url) -> bool) -> Option<(Url, bool)> {
     let mut url: Url = table.folder.parse().ok()?;
     let (mut first, mut are_all) = (None, true);
     for row in &table.rows {

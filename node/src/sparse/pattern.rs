@@ -19,19 +19,19 @@ const MAX_RUNS: usize = 64;
 /// The recent requests for one file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pattern {
-    runs: Vec<Run>,
+    runs: Vec<SequentialRun>,
     /// Whether a short range was read apart from the file's beginning, as a table's footer is.
     has_skipped: bool,
 }
 
 /// Requests for neighbouring ranges.
 #[derive(Debug, Clone)]
-struct Run {
+struct SequentialRun {
     span: Range<u64>,
     requests: u32,
 }
 
-impl Run {
+impl SequentialRun {
     const fn bytes(&self) -> u64 {
         self.span.end - self.span.start
     }
@@ -78,7 +78,8 @@ impl Pattern {
 
     /// Joins `range` with the runs that it nearly touches, and returns where they begin. A repeated request does not count.
     fn join(&mut self, range: &Range<u64>) -> u64 {
-        let has_it = |run: &&Run| run.span.start <= range.start && range.end <= run.span.end;
+        let has_it =
+            |run: &&SequentialRun| run.span.start <= range.start && range.end <= run.span.end;
         if let Some(run) = self.runs.iter().find(has_it) {
             return run.span.start;
         }
@@ -92,7 +93,7 @@ impl Pattern {
             self.runs.remove(0);
         }
         let start = span.start;
-        self.runs.push(Run { span, requests });
+        self.runs.push(SequentialRun { span, requests });
         start
     }
 }

@@ -13,7 +13,7 @@ use tracing::{debug, info, warn};
 
 use crate::ops::Operations;
 use crate::telemetry::display_names::shorten;
-use crate::telemetry::journal::Ticket;
+use crate::telemetry::journal::DownloadTicket;
 
 const DURATION: Metric = Metric::new(
     "download_duration_seconds",
@@ -54,7 +54,7 @@ pub(crate) struct DownloadStart {
     is_background: bool,
     may_ask_source: bool,
     parent: Option<TraceParent>,
-    ticket: Ticket,
+    ticket: DownloadTicket,
     metrics: Metrics,
     ops: Weak<Operations>,
 }
@@ -64,7 +64,7 @@ impl DownloadStart {
         node: &Arc<Operations>,
         caller: Caller,
         request: &Fetch,
-        ticket: Ticket,
+        ticket: DownloadTicket,
     ) -> Self {
         let is_background = request.is_background();
         let via = request.is_for_proxy().then_some("proxy");

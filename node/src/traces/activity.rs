@@ -11,7 +11,7 @@ const SLICE_MICROS: u64 = 1_000_000;
 
 /// A way on which the bytes of a task move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Flow {
+pub(crate) enum ByteRoute {
     /// From the source, under this lease.
     Source(u64),
     From(PeerId),
@@ -28,7 +28,7 @@ pub(super) struct FlowTotals {
 }
 
 /// One second of a flow.
-type Slice = (TaskId, u64, Flow);
+type Slice = (TaskId, u64, ByteRoute);
 
 #[derive(Debug, Default)]
 pub(super) struct Activity {
@@ -47,7 +47,7 @@ impl FlowTotals {
 }
 
 impl Activity {
-    pub(super) fn add(&mut self, task: TaskId, flow: Flow, moved: FlowTotals) {
+    pub(super) fn add(&mut self, task: TaskId, flow: ByteRoute, moved: FlowTotals) {
         let slice = (task, moved.first.as_micros() / SLICE_MICROS, flow);
         if let Some(known) = self.slices.get_mut(&slice) {
             return known.add(&moved);
@@ -67,10 +67,10 @@ impl Activity {
         task: TaskId,
         began: Now,
         ended: Now,
-    ) -> BTreeMap<Flow, FlowTotals> {
-        let start = |second| (task, second, Flow::Source(0));
+    ) -> BTreeMap<ByteRoute, FlowTotals> {
+        let start = |second| (task, second, ByteRoute::Source(0));
         let first = began.as_micros() / SLICE_MICROS;
-        let mut flows = BTreeMap::<Flow, FlowTotals>::new();
+        let mut flows = BTreeMap::<ByteRoute, FlowTotals>::new();
         for ((_, _, flow), moved) in self.slices.range(start(first)..start(u64::MAX)) {
             if began <= moved.last && moved.first <= ended {
                 let sum = flows.entry(*flow).and_modify(|sum| sum.add(moved));
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn recent_flows_are_summed_and_bounded() {
         let (task, other) = (TaskId::from_bytes([1; 32]), TaskId::from_bytes([2; 32]));
-        let (mut activity, flow) = (Activity::default(), Flow::Source(7));
+        let (mut activity, flow) = (Activity::default(), ByteRoute::Source(7));
         for (task, second) in [
             (task, 1),
             (task, 3),
@@ -115,7 +115,7 @@ mod tests {
         let found = activity.between(task, at(2), at(5));
         assert_eq!(found, BTreeMap::from([(flow, moved(3, 4, 30))]));
         for lease in 0..MAX_SLICES as u64 {
-            activity.add(other, Flow::Source(lease), moved(10, 10, 1));
+            activity.add(other, ByteRoute::Source(lease), moved(10, 10, 1));
         }
         assert_eq!(activity.slices.len(), MAX_SLICES);
         assert!(activity.between(task, at(0), at(10)).is_empty());

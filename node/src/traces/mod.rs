@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-pub(crate) use self::activity::Flow;
+pub(crate) use self::activity::ByteRoute;
 use self::activity::{Activity, FlowTotals};
 pub(crate) use self::requests::answer;
 pub use self::requests::start;
@@ -120,16 +120,23 @@ impl Sampler {
 
 impl Traces {
     /// Notes that `bytes` of a task have moved. Zero marks the start or the end of a transfer.
-    pub(crate) fn note(&self, now: Now, task: TaskId, flow: Flow, bytes: u64) {
+    pub(crate) fn note(&self, now: Now, task: TaskId, flow: ByteRoute, bytes: u64) {
         self.add(now, task, flow, bytes, None);
     }
 
     /// Notes the end of a read of the source.
     pub(crate) fn note_end(&self, now: Now, task: TaskId, lease: u64, why: Option<&SourceFailure>) {
-        self.add(now, task, Flow::Source(lease), 0, why);
+        self.add(now, task, ByteRoute::Source(lease), 0, why);
     }
 
-    fn add(&self, now: Now, task: TaskId, flow: Flow, bytes: u64, why: Option<&SourceFailure>) {
+    fn add(
+        &self,
+        now: Now,
+        task: TaskId,
+        flow: ByteRoute,
+        bytes: u64,
+        why: Option<&SourceFailure>,
+    ) {
         if let Some(tracer) = self.0.get() {
             let moved = FlowTotals {
                 first: now,

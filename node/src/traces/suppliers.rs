@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{DROPPED, Flow, Span, SpanKind, TraceParent, Tracer};
+use super::{ByteRoute, DROPPED, Span, SpanKind, TraceParent, Tracer};
 
 /// The limit on the suppliers that a downloading node asks.
 const MAX_SUPPLIERS: usize = 8;
@@ -53,7 +53,9 @@ impl Tracer {
         known: Option<Vec<PeerId>>,
     ) {
         let flows = self.activity.lock().between(task, began, ended);
-        let reads = flows.iter().filter(|it| matches!(it.0, Flow::Source(_)));
+        let reads = flows
+            .iter()
+            .filter(|it| matches!(it.0, ByteRoute::Source(_)));
         for (_, moved) in reads.take(MAX_READS) {
             let times = (moved.first.max(began), moved.last.min(ended));
             let mut read = Span::new(Some(span.id), ("read source", SpanKind::Client), times);
@@ -65,7 +67,7 @@ impl Tracer {
         let mut known = known.unwrap_or_default();
         let mut suppliers = Vec::new();
         for (flow, moved) in &flows {
-            if let Flow::From(peer) = flow
+            if let ByteRoute::From(peer) = flow
                 && !known.contains(peer)
             {
                 suppliers.push((Reverse(moved.bytes), *peer));
@@ -106,7 +108,7 @@ impl Tracer {
         let began = before(now, Duration::from_millis(request.age_ms));
         let earliest = before(began, ASK_TIMEOUT);
         let mut flows = self.activity.lock().between(request.task, earliest, now);
-        let Some(sent) = flows.remove(&Flow::To(asker)) else {
+        let Some(sent) = flows.remove(&ByteRoute::To(asker)) else {
             return;
         };
         let what = ("send blocks", SpanKind::Server);

@@ -20,16 +20,16 @@ use tracing::{debug, warn};
 use super::about::About;
 use super::catalog::Catalog;
 use super::clock::SteadyClock;
-use super::entry::{BlockLocation, Digests, Entry, Opening};
+use super::entry::{BlockLocation, Digests, Entry, ReservationState};
 use super::error::{ReadError, ReserveError};
 use super::holds::HoldTable;
 use super::index::Index;
-use super::outside::{Registry, record};
+use super::outside::{OutsideTasks, record};
 use super::{DEFAULT_SHARE_SPACE, Portion, ReservationNeeds, StoreConfig, StoreEvent};
 use crate::blocks::committer::Committer;
 use crate::blocks::files::{is_disk_fault, path_in, unlink};
 use crate::blocks::progress::WriteFailure;
-use crate::blocks::writer::{Job, Part, WriteQueue};
+use crate::blocks::writer::{Part, WriteJob, WriteQueue};
 use crate::space::policy::SpaceDecision;
 
 pub(super) struct Inner {
@@ -45,7 +45,7 @@ pub(super) struct Inner {
     pub(super) spare_index: Index,
     pub(super) holds: HoldTable,
     pub(super) clock: SteadyClock,
-    pub(super) outside: Registry,
+    pub(super) outside: OutsideTasks,
     /// Tells that containerd may soon have a file which can replace a fresh copy.
     pub(super) layer_completed: Notify,
     pub(super) written_bytes: AtomicU64,
@@ -83,7 +83,7 @@ impl Inner {
             queue: WriteQueue::new(),
             committer: Committer::new(),
             index,
-            outside: Registry::default(),
+            outside: OutsideTasks::default(),
             layer_completed: Notify::new(),
             written_bytes: AtomicU64::new(0),
             evicted_tasks: AtomicU64::new(0),
@@ -130,11 +130,11 @@ impl Inner {
     }
 
     /// Returns a watch for each pending reservation.
-    pub(super) fn openings(&self) -> Vec<watch::Receiver<Opening>> {
+    pub(super) fn openings(&self) -> Vec<watch::Receiver<ReservationState>> {
         let catalog = self.catalog();
         let watches = catalog.open_entries().map(|entry| entry.opened.subscribe());
         watches
-            .filter(|opened| *opened.borrow() == Opening::Pending)
+            .filter(|opened| *opened.borrow() == ReservationState::Pending)
             .collect()
     }
 
@@ -173,7 +173,7 @@ impl Inner {
         });
         match made {
             Ok(Some(waiting)) => {
-                self.queue.push(waiting.into_iter().map(|block| Job {
+                self.queue.push(waiting.into_iter().map(|block| WriteJob {
                     entry: Arc::clone(entry),
                     block,
                     part: Part::Whole,

@@ -63,12 +63,12 @@ pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 use self::inner::Inner;
 #[doc(hidden)]
-pub use self::lookup::locate::{Located, Location};
+pub use self::lookup::locate::{LocatedVersion, Location};
 pub use self::lookup::view::{NewTask, StoreEvent, StoreStats, StoredTask, TaskSummary};
 pub use self::recovery::backlog::StoredTasks;
 use self::recovery::lock::FolderLock;
 pub use self::recovery::reopen::{clear, remove_oldest_file};
-pub use self::space::budget::Space;
+pub use self::space::budget::SpaceLimits;
 #[doc(hidden)]
 pub use self::space::needs::ReservationNeeds;
 pub use self::space::portion::{DEFAULT_SHARE_SPACE, Portion};

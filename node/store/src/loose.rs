@@ -33,7 +33,7 @@ const LIFETIME: Duration = Duration::from_secs(30);
 
 /// The room that a loose file may take on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Room {
+pub enum DiskAllowance {
     /// What is free within all limits.
     Spare,
     /// What its pack leaves.
@@ -68,7 +68,7 @@ impl OverQuotaPermit {
                     .set_used_at_ms(task, oldest.saturating_sub(1));
             }
             let entry = inner.entry(task);
-            entry.is_some_and(|entry| inner.settle(&entry, Room::OfPack))
+            entry.is_some_and(|entry| inner.settle(&entry, DiskAllowance::OfPack))
         };
         self.has_room && self.files.iter().all(|it| copy(it.0))
     }
@@ -77,7 +77,7 @@ impl OverQuotaPermit {
     pub fn finish(mut self) -> usize {
         let mut lost = 0;
         for (task, _in_use) in std::mem::take(&mut self.files) {
-            if self.store.settle(task, Room::OfPack) {
+            if self.store.settle(task, DiskAllowance::OfPack) {
                 self.store.touch(task);
             } else {
                 // Another pack may have an older version.
@@ -159,7 +159,7 @@ impl Store {
 
     /// Writes a task to the disk, if it is loose and finds room. Returns whether it is there; no pack stands for it then.
     /// Blocking.
-    pub fn settle(&self, task: TaskId, room: Room) -> bool {
+    pub fn settle(&self, task: TaskId, room: DiskAllowance) -> bool {
         let Some(entry) = self.inner().entry(task) else {
             return false;
         };
@@ -176,7 +176,7 @@ impl Store {
         self.touch(pack);
         self.make_regular(pack);
         if let Some(entry) = self.inner().entry(task) {
-            self.inner().settle(&entry, Room::Any);
+            self.inner().settle(&entry, DiskAllowance::Any);
             self.relist(&entry);
         }
     }
@@ -264,7 +264,7 @@ impl Store {
 }
 
 impl Inner {
-    fn settle(&self, entry: &Arc<Entry>, room: Room) -> bool {
+    fn settle(&self, entry: &Arc<Entry>, room: DiskAllowance) -> bool {
         let _one_at_a_time = self
             .admission
             .lock()
@@ -274,12 +274,12 @@ impl Inner {
         };
         let need = bytes.len() as u64;
         let has_room = match room {
-            Room::Spare => {
+            DiskAllowance::Spare => {
                 let (config, free) = (self.limits_for(entry), self.free_bytes());
                 self.catalog().has_spare_room(&config, need, free)
             }
-            Room::OfPack => true,
-            Room::Any => self.make_room(entry, need).is_ok(),
+            DiskAllowance::OfPack => true,
+            DiskAllowance::Any => self.make_room(entry, need).is_ok(),
         };
         if !has_room {
             return false;

@@ -55,18 +55,18 @@ pub fn start_of(digest: &Digest) -> DigestStart {
 
 /// The files of a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Table {
+pub struct PackContents {
     /// The URL of the folder that was listed, with its endpoint.
     pub folder: String,
     /// When the source listed the files, by the [store's clock](Store::clock).
     pub listed_at_ms: u64,
     /// The files, in the order of their bytes.
-    pub rows: Vec<Row>,
+    pub rows: Vec<PackEntry>,
 }
 
 /// A file of a pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row {
+pub struct PackEntry {
     /// The task that it has alone.
     #[serde(with = "in_hex")]
     pub task: TaskId,
@@ -78,7 +78,7 @@ pub struct Row {
     pub tag: String,
 }
 
-impl Row {
+impl PackEntry {
     /// The file's version.
     pub fn version(&self) -> VersionId {
         VersionId::derive("etag", format!("\"{}\"", self.tag).as_bytes())
@@ -91,14 +91,14 @@ pub struct InPack {
     /// The pack.
     pub pack: TaskId,
     /// Its table.
-    pub table: Arc<Table>,
+    pub table: Arc<PackContents>,
     index: usize,
     is_unpacked: bool,
 }
 
 impl InPack {
     /// The file.
-    pub fn row(&self) -> &Row {
+    pub fn row(&self) -> &PackEntry {
         &self.table.rows[self.index]
     }
 
@@ -128,7 +128,7 @@ struct State {
     packs: BTreeMap<u64, KnownPack>,
     /// The [fingerprint] of each file, plus the number of its pack.
     index: BTreeSet<u64>,
-    recent: VecDeque<(TaskId, Arc<Table>)>,
+    recent: VecDeque<(TaskId, Arc<PackContents>)>,
     added: usize,
     /// The lines that wait for their files to be in the index.
     unsaved: Vec<(TaskId, usize)>,
@@ -173,10 +173,10 @@ impl State {
         Some(self.path(pack)?.with_extension(extension))
     }
 
-    fn read(&self, pack: TaskId) -> Option<(Table, BTreeMap<usize, u64>)> {
+    fn read(&self, pack: TaskId) -> Option<(PackContents, BTreeMap<usize, u64>)> {
         let text = fs::read_to_string(self.path(pack)?).ok()?;
         let mut lines = text.lines();
-        let table: Table = serde_json::from_str(lines.next()?).ok()?;
+        let table: PackContents = serde_json::from_str(lines.next()?).ok()?;
         let unpacked = lines.filter_map(|line| {
             let index: usize = line.parse().ok()?;
             Some((index, fingerprint(table.rows.get(index)?.task)))
@@ -185,7 +185,7 @@ impl State {
         Some((table, unpacked))
     }
 
-    fn table(&mut self, pack: TaskId) -> Option<Arc<Table>> {
+    fn table(&mut self, pack: TaskId) -> Option<Arc<PackContents>> {
         let table = match self.recent.iter().position(|it| it.0 == pack) {
             Some(at) => self.recent.remove(at)?.1,
             None => Arc::new(self.read(pack)?.0),
@@ -196,7 +196,7 @@ impl State {
     }
 
     /// A pack's id follows from its files, so a known pack has the same ones.
-    fn enter(&mut self, pack: TaskId, table: &Table) -> Option<&mut KnownPack> {
+    fn enter(&mut self, pack: TaskId, table: &PackContents) -> Option<&mut KnownPack> {
         if !self.numbers.contains_key(&pack) {
             let next = self.packs.last_key_value().map_or(0, |it| it.0 + 1);
             let mut free = (next..=NUMBER_MASK).chain(0..next);
@@ -300,7 +300,7 @@ impl Store {
     /// # Errors
     /// If the disk is full or fails.
     #[doc(hidden)]
-    pub fn add_pack(&self, pack: TaskId, table: &Table) -> io::Result<PendingPack> {
+    pub fn add_pack(&self, pack: TaskId, table: &PackContents) -> io::Result<PendingPack> {
         let mut text = serde_json::to_vec(table)?;
         text.push(b'\n');
         // Others must not wait for the disk.
@@ -336,7 +336,7 @@ impl Store {
 
     /// The table of a task, if that is a pack.
     #[doc(hidden)]
-    pub fn pack_table(&self, pack: TaskId) -> Option<Arc<Table>> {
+    pub fn pack_table(&self, pack: TaskId) -> Option<Arc<PackContents>> {
         let mut state = self.packs();
         let is_known = state.numbers.contains_key(&pack);
         is_known.then(|| state.table(pack))?

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use dfnode_base::budget::{Share, chunk_bytes};
+use dfnode_base::budget::{BudgetShare, chunk_bytes};
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::{BlockIndex, Digest, Meta, TaskId};
 use md5::{Digest as _, Md5};
@@ -124,7 +124,7 @@ impl Hasher {
 
     /// Hashes bytes `from..to` of `file`. Blocking.
     fn update_from(&mut self, file: &File, mut from: u64, to: u64) -> io::Result<()> {
-        let _share = Share::take();
+        let _share = BudgetShare::take();
         let mut buffer = Buffer::new(BUFFER_BYTES.min(chunk_bytes(1)));
         while from < to {
             let count = usize::try_from(to - from)

@@ -122,7 +122,7 @@ impl Default for LinkBudget {
 
 /// The sending side of the queue.
 #[derive(Clone)]
-pub(crate) struct Arrivals {
+pub(crate) struct EventSender {
     queue: mpsc::Sender<QueuedArrival>,
     overtaking: mpsc::Sender<Arrival>,
     room: Arc<Semaphore>,
@@ -146,10 +146,10 @@ const MAX_MESSAGE_ROOM_BYTES: usize = 64 * 1024 * 1024;
 const ROOM_UNIT_BYTES: u32 = 1024;
 
 /// Creates the queue. Dropping its receiver stops the transport.
-pub(crate) fn queue(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
+pub(crate) fn queue(stop: tokio_util::sync::DropGuard) -> (EventSender, Incoming) {
     let (sender, receiver) = mpsc::channel(MAX_WAITING);
     let overtaking = mpsc::channel(MAX_OVERTAKING);
-    let arrivals = Arrivals {
+    let arrivals = EventSender {
         queue: sender,
         overtaking: overtaking.0,
         room: Arc::new(units(MAX_BLOCK_ROOM_BYTES)),
@@ -163,7 +163,7 @@ pub(crate) fn queue(stop: tokio_util::sync::DropGuard) -> (Arrivals, Incoming) {
     (arrivals, incoming)
 }
 
-impl Arrivals {
+impl EventSender {
     /// Queues an event, waiting for capacity. Fails if the receiver is gone.
     pub(crate) async fn send(&self, arrival: Arrival) -> Result<(), Close> {
         let room = match arrival.message_bytes() {
@@ -258,7 +258,7 @@ impl Incoming {
     }
 }
 
-impl std::fmt::Debug for Arrivals {
+impl std::fmt::Debug for EventSender {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Arrivals")
     }
@@ -282,7 +282,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_millis(50);
 
-    fn new_queue() -> (Arrivals, Incoming) {
+    fn new_queue() -> (EventSender, Incoming) {
         queue(tokio_util::sync::CancellationToken::new().drop_guard())
     }
 

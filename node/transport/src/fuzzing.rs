@@ -11,7 +11,7 @@ use dfnode_testkit::input::Input;
 use dfnode_tracker::{BlockDigest, MAX_BLOCK_BYTES, TaskId, VersionId};
 
 use super::cluster_key::{ClusterKeys, Token};
-use super::compression::search::{BaseReader, Finder, Segment};
+use super::compression::search::{BaseReader, MatchFinder, Segment};
 use super::compression::{Base, DeltaRequest, delta};
 pub use super::lane::fuzzing::lane;
 use crate::blocks::body::Body;
@@ -19,7 +19,7 @@ use crate::blocks::header::{BlockHeader, HEADER_BYTES};
 use crate::connection::admission::{
     ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check_hello, hello,
 };
-use crate::crypto::replay::{ALIVE, SeenCounters, Sender, WINDOW};
+use crate::crypto::replay::{ALIVE, SeenCounters, SenderSession, WINDOW};
 use crate::crypto::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};
 use crate::net::demux::{QUIC_FIXED_BIT, sort_segments};
 
@@ -83,7 +83,7 @@ pub fn replay(bytes: &[u8]) {
     let (mut now, mut heard) = (Now::from_micros(0), [Now::from_micros(0); 2]);
     let (mut leader, mut place) = (None, None);
     let peer = PeerId::from_bytes([1; 32]);
-    let sender = |which: usize| Sender {
+    let sender = |which: usize| SenderSession {
         from: peer,
         salt: [u8::try_from(which).unwrap_or_default(); 8],
     };
@@ -193,7 +193,7 @@ pub fn deltas(bytes: &[u8]) {
         read: &read,
         is_late: &|| false,
     };
-    let found = Finder::new(offset + length as u64).find(&block, offset, &old);
+    let found = MatchFinder::new(offset + length as u64).find(&block, offset, &old);
     let in_place = (0, vec![Segment { length, from: 0 }]);
     // Random bytes are hardly ever a zstd frame.
     let frame = zstd::bulk::compress(input.0, 1).expect("it has room");

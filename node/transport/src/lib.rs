@@ -37,7 +37,7 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use quinn::{Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
-use self::arrival::Arrivals;
+use self::arrival::EventSender;
 pub use self::arrival::{Arrival, BlockPermit, Incoming};
 pub use self::blocks::header::BlockHeader;
 pub use self::blocks::stream::SendBlockError;
@@ -120,7 +120,7 @@ struct Shared {
     udp_buffer_bytes: usize,
     advertise: Vec<SocketAddr>,
     endpoint: Endpoint,
-    lanes: lane::Opener,
+    lanes: lane::LaneHandshaker,
     demux: Arc<Demux>,
     packet_receiver: Arc<PacketReceiver>,
     links: Arc<Links>,
@@ -129,7 +129,7 @@ struct Shared {
     visitors: probe::Visitors,
     requests: requests::Requests,
     twins: DuplicateDetector,
-    arrivals: Arrivals,
+    arrivals: EventSender,
     stop: CancellationToken,
     /// Fires after `stop`, once the peers have been told or the time for telling them has run out.
     ended: CancellationToken,
@@ -141,7 +141,7 @@ struct PacketReceiver {
     seal: Seal,
     /// Weak to avoid a cycle: links own the socket, which owns this receiver.
     links: Weak<Links>,
-    arrivals: Arrivals,
+    arrivals: EventSender,
 }
 
 impl PacketSink for PacketReceiver {
@@ -232,7 +232,7 @@ impl Transport {
         let demux = Demux::new(socket, packets, Arc::clone(&packet_receiver) as _, is_open);
         let demux = Arc::new(demux.map_err(listen_error)?);
         let tls = TlsConfigs::speaking(protocols, &identity, allow.map(Arc::new))?;
-        let lanes = lane::Opener::new(tls.lanes.clone(), spread);
+        let lanes = lane::LaneHandshaker::new(tls.lanes.clone(), spread);
         let twins = DuplicateDetector::new(tls.certificate.clone());
         let requests = requests::Requests::new(connection::endpoint::client_config(&tls.requests));
         let ended = CancellationToken::new();

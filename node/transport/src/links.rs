@@ -33,7 +33,7 @@ const UNANSWERED: u64 = 6;
 
 /// The result of registering a connection.
 #[derive(Debug)]
-pub(crate) enum Registration {
+pub(crate) enum RegisterOutcome {
     /// The connection is now the peer's link. Holds the link that it replaced, if any.
     Kept(Option<Link>),
     /// The peer has a link.
@@ -52,7 +52,7 @@ pub(crate) struct Links {
 #[derive(Debug)]
 struct WatchedLink {
     link: Link,
-    watch: Watch,
+    watch: LivenessMonitor,
     elsewhere: Option<ChangedAddress>,
 }
 
@@ -68,7 +68,7 @@ impl WatchedLink {
     fn new(link: Link) -> Self {
         Self {
             link,
-            watch: Watch::default(),
+            watch: LivenessMonitor::default(),
             elsewhere: None,
         }
     }
@@ -83,7 +83,7 @@ impl WatchedLink {
 
 /// Detects an unresponsive peer from packet counts.
 #[derive(Clone, Copy, Debug, Default)]
-struct Watch {
+struct LivenessMonitor {
     received: u64,
     sent: u64,
     unanswered_since: Option<Now>,
@@ -114,7 +114,7 @@ impl Links {
     }
 
     /// Registers `link`. Only the node that `decides` rejects duplicates.
-    pub(crate) fn enter(&self, link: &Link, decides: bool) -> Registration {
+    pub(crate) fn enter(&self, link: &Link, decides: bool) -> RegisterOutcome {
         let mut links = self.links.lock();
         let before = links.get(&link.peer());
         if let Some(before) = before
@@ -122,17 +122,17 @@ impl Links {
             && is_superfluous(link, &before.link)
             && before.elsewhere().is_none()
         {
-            return Registration::Duplicate;
+            return RegisterOutcome::Duplicate;
         }
         if before.is_none() && links.len() >= MAX_LINKS {
-            return Registration::Full;
+            return RegisterOutcome::Full;
         }
         let before = links
             .insert(link.peer(), WatchedLink::new(link.clone()))
             .map(|before| before.link);
         drop(links);
         self.changed.notify_waiters();
-        Registration::Kept(before)
+        RegisterOutcome::Kept(before)
     }
 
     /// Records that the newest packet of `peer` came from `addr`.
@@ -206,7 +206,7 @@ fn is_superfluous(new: &Link, before: &Link) -> bool {
         && new.since() - before.since() < OVERLAP
 }
 
-impl Watch {
+impl LivenessMonitor {
     fn is_silent(&mut self, now: Now, received: u64, sent: u64) -> bool {
         if received != self.received {
             *self = Self {
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn unresponsive_peers_time_out_after_five_seconds() {
-        let mut watch = Watch::default();
+        let mut watch = LivenessMonitor::default();
         assert!(!watch.is_silent(second(0), 10, 10));
         for at in 1..6 {
             assert!(!watch.is_silent(second(at), 10, 10 + at * 2));
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_last_acknowledgement_needs_no_answer() {
-        let mut watch = Watch::default();
+        let mut watch = LivenessMonitor::default();
         assert!(!watch.is_silent(second(0), 10, 10));
         for at in 1..60 {
             assert!(!watch.is_silent(second(at), 10, 12));

@@ -107,7 +107,7 @@ pub async fn ask<R: DeserializeOwned>(
 
 /// A connection for one request. Its handshake has shown that the peer runs.
 #[derive(Debug)]
-pub struct Opened(AdmittedConnection);
+pub struct RequestConnection(AdmittedConnection);
 
 /// Like [`ask`] up to the request. The caller limits the time.
 ///
@@ -118,7 +118,7 @@ pub async fn open(
     transport: &Transport,
     peer: PeerId,
     addrs: &[SocketAddr],
-) -> Result<Opened, RequestError> {
+) -> Result<RequestConnection, RequestError> {
     let shared = &*transport.0;
     if shared.refused.has(&peer) {
         return Err(RequestError::Refused);
@@ -131,15 +131,17 @@ pub async fn open(
         .await
         .map_err(|errors| errors.into_iter().max().unwrap_or(RequestError::Silent))?;
     let admitted = admission::dial(shared.admission(), connection, peer).await;
-    admitted.map(Opened).map_err(|error| match error {
-        AdmissionError::WrongClusterKey => RequestError::Refused,
-        AdmissionError::Malformed => RequestError::Malformed,
-        AdmissionError::TimedOut => RequestError::Silent,
-        AdmissionError::Ended(end) => why(&end),
-    })
+    admitted
+        .map(RequestConnection)
+        .map_err(|error| match error {
+            AdmissionError::WrongClusterKey => RequestError::Refused,
+            AdmissionError::Malformed => RequestError::Malformed,
+            AdmissionError::TimedOut => RequestError::Silent,
+            AdmissionError::Ended(end) => why(&end),
+        })
 }
 
-impl Opened {
+impl RequestConnection {
     /// Sends `request`, and returns the reply.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_content::upstream::hosts::Verdict;
+use dfnode_content::upstream::hosts::IsRegistry;
 use dfnode_content::upstream::{UpstreamError, body};
 use dfnode_http::Body;
 use dfnode_node::outbound::Via;
@@ -89,7 +89,7 @@ async fn choose(
         (Some(leaves), _) if is_own_registry(target) => return Ok(Route::Intercept(leaves)),
         // Nodes do not trust each other's certificate authorities.
         _ if Via::has_any_node(headers) => Bypass::FromNode,
-        (_, Some(Verdict::Other | Verdict::Unclear)) => examine::no_registry(shared, target),
+        (_, Some(IsRegistry::Other | IsRegistry::Unclear)) => examine::no_registry(shared, target),
         (None, _) => return Ok(Route::Undecided(dial().await?)),
         _ if hosts.wants_certificate(target) => Bypass::ClientCertificate,
         (Some(leaves), verdict) if verdict.is_none() || may_be_plain => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::upstream::UpstreamError;
-use dfnode_content::upstream::hosts::Verdict;
+use dfnode_content::upstream::hosts::IsRegistry;
 use dfnode_http::BodyError;
 use dfnode_node::outbound::Stream;
 use hyper::HeaderMap;
@@ -141,7 +141,7 @@ impl Connection {
                 shared.reviews.note_early_pull(target, user).await;
             }
         };
-        if shared.client.hosts.verdict(target) == Some(Verdict::Registry) {
+        if shared.client.hosts.verdict(target) == Some(IsRegistry::Registry) {
             noting.await;
             return self
                 .tunnel(client, received, Some(there), Bypass::NoAuthority)
@@ -150,7 +150,7 @@ impl Connection {
         let assumed = examine::no_registry(shared, target);
         record_tunnel(&shared.client, target, None);
         let counting = async {
-            if examine::classify(shared, &examine::https(target)).await == Verdict::Registry {
+            if examine::classify(shared, &examine::https(target)).await == IsRegistry::Registry {
                 self.account.correct(target, assumed, Bypass::NoAuthority);
                 noting.await;
                 self.count(Bypass::NoAuthority);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use dfnode_content::registry::outage;
 use dfnode_content::registry::timeouts::DOCKER_PING_TIMEOUT;
 use dfnode_content::upstream::UpstreamError;
-use dfnode_content::upstream::hosts::Verdict;
-use dfnode_http::{OutageReason, Wait};
+use dfnode_content::upstream::hosts::IsRegistry;
+use dfnode_http::{OutageReason, OutageTimeout};
 use dfnode_node::outbound::HttpError;
 use tokio::select;
 use tokio::task::spawn_blocking;
@@ -48,7 +48,7 @@ pub(super) async fn obstacle(
 ) -> Result<Option<Bypass>, UpstreamError> {
     let hosts = &shared.client.hosts;
     let unless_registry =
-        |verdict| (verdict != Verdict::Registry).then(|| no_registry(shared, target));
+        |verdict| (verdict != IsRegistry::Registry).then(|| no_registry(shared, target));
     let verdict = hosts.verdict(target);
     if let Some(why) = verdict.and_then(unless_registry) {
         return Ok(Some(why));
@@ -79,7 +79,7 @@ pub(super) async fn obstacle(
             if verdict.is_some() || spawn_blocking(is_registry).await.unwrap_or(false) {
                 return Ok(Some(Bypass::UntrustedHost));
             }
-            hosts.set_verdict(target.clone(), Verdict::Unclear);
+            hosts.set_verdict(target.clone(), IsRegistry::Unclear);
             return Ok(Some(no_registry(shared, target)));
         }
         Err(UpstreamError::Http(HttpError::WantsCertificate(_))) => {
@@ -127,11 +127,13 @@ pub(super) async fn unless_served_stale<T>(
     let is_silent = async {
         let is_hub = shared.servers().hubs_at(origin).next().is_some();
         let path = if is_hub { "/" } else { "/v2/" };
-        connections.outage_reason(origin, path, Wait::BRIEF).await;
+        connections
+            .outage_reason(origin, path, OutageTimeout::BRIEF)
+            .await;
         if can_serve_stale(shared, origin).await {
             return true;
         }
-        let wait = Wait::PATIENT.before(DOCKER_PING_TIMEOUT);
+        let wait = OutageTimeout::PATIENT.before(DOCKER_PING_TIMEOUT);
         if connections.outage_reason(origin, path, wait).await == OutageReason::Down {
             let silence = UpstreamError::Silent(target.to_string());
             shared.client.observe(target, false, Err(&silence));
@@ -148,7 +150,7 @@ pub(super) async fn unless_served_stale<T>(
 }
 
 /// Finds out whether `origin` is a registry, once for all clients.
-pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> Verdict {
+pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> IsRegistry {
     let (hosts, target) = (&shared.client.hosts, origin.authority.clone());
     let _guard = shared.probing.enter(target.clone()).await;
     if let Some(verdict) = hosts.verdict(&target) {
@@ -157,22 +159,23 @@ pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> Ver
     let connections = shared.client.connections.clone();
     let mut probing = Box::pin(probe::classify(connections, origin.clone()));
     let in_time = timeout(probe::CLIENT_WAIT, &mut probing).await.ok();
-    let mut verdict = in_time.unwrap_or(Verdict::Unclear);
-    if verdict == Verdict::Unclear && Box::pin(outage::has_notes(&shared.registries, origin)).await
+    let mut verdict = in_time.unwrap_or(IsRegistry::Unclear);
+    if verdict == IsRegistry::Unclear
+        && Box::pin(outage::has_notes(&shared.registries, origin)).await
     {
-        verdict = Verdict::Registry;
+        verdict = IsRegistry::Registry;
     }
     debug!(host = %target, ?verdict, "asked whether it is a registry");
     hosts.set_verdict(target.clone(), verdict);
     if in_time.is_none()
-        && verdict == Verdict::Unclear
+        && verdict == IsRegistry::Unclear
         && let Some(permit) = shared.try_permit()
     {
         let context = Arc::clone(shared);
         shared.spawn(async move {
             let late = probing.await;
             let hosts = &context.client.hosts;
-            if late != Verdict::Unclear && hosts.verdict(&target) != Some(Verdict::Registry) {
+            if late != IsRegistry::Unclear && hosts.verdict(&target) != Some(IsRegistry::Registry) {
                 hosts.set_verdict(target, late);
             }
             drop(permit);

@@ -29,9 +29,9 @@ pub(crate) struct PendingRequest {
 }
 
 /// Tells a [`HalfClosing`] stream of its requests.
-pub(crate) struct Requests(watch::Sender<Weak<PendingRequest>>);
+pub(crate) struct RequestNotifier(watch::Sender<Weak<PendingRequest>>);
 
-impl Requests {
+impl RequestNotifier {
     /// Keep the result until the response has ended.
     pub(crate) fn begin(&self, request: &Request<Incoming>) -> Option<Arc<PendingRequest>> {
         let version = request.version();
@@ -57,14 +57,14 @@ pub(crate) struct HalfClosing<S> {
 }
 
 impl<S> HalfClosing<S> {
-    pub(crate) fn new(stream: S) -> (Self, Requests) {
+    pub(crate) fn new(stream: S) -> (Self, RequestNotifier) {
         let (requests, awaited) = watch::channel(Weak::new());
         let stream = Self {
             stream,
             awaited,
             silence: None,
         };
-        (stream, Requests(requests))
+        (stream, RequestNotifier(requests))
     }
 
     fn awaited(&self) -> Option<Arc<PendingRequest>> {

@@ -12,12 +12,12 @@ use crate::accept::hub_library::{RequestFacts, path_at_hub};
 use crate::accept::{exchange, mirror_links};
 use crate::context::ProxyContext;
 use crate::error_response;
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 /// One of those paths.
 pub(super) struct Endpoint {
     path: &'static str,
-    site: Site,
+    site: HubSite,
 }
 
 impl Endpoint {
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn only_the_hubs_own_links_lead_through_the_endpoint() {
-        let site = Site::new(Hub::HuggingFace, &"https://h/at".parse().unwrap());
+        let site = HubSite::new(Hub::HuggingFace, &"https://h/at".parse().unwrap());
         let endpoint = Endpoint { path: "/hf", site };
         let asked = "https://h/at/api/x".parse().unwrap();
         for (name, sent, expected) in [

@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout};
 use url::{Url, form_urlencoded};
 
 use crate::accept::hub_endpoint::Endpoint;
-use crate::accept::mirror_links::Links;
+use crate::accept::mirror_links::LinkRewriter;
 use crate::accept::{blocks, exchange, mirror_chain};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
@@ -219,7 +219,7 @@ impl Registry {
             request.extensions_mut().insert(exchange::HasFallback);
         }
         let mut answer = Box::pin(exchange::serve(shared, origin, request)).await;
-        let links = Links {
+        let links = LinkRewriter {
             asked,
             prefix: Some(self.base.prefix.clone()),
             namespace,

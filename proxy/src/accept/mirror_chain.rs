@@ -11,7 +11,7 @@ use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::registry::{ContentPath, anonymous};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::{body, head, is_unavailable};
-use dfnode_http::{Body, Wait};
+use dfnode_http::{Body, OutageTimeout};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::header::HeaderMap;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use crate::accept::exchange::{self, HasFallback, ToMirror};
-use crate::accept::mirror_links::Links;
+use crate::accept::mirror_links::LinkRewriter;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
@@ -82,7 +82,13 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
         if is_forbidden || (is_tag && !mirror.resolves_tags) {
             continue;
         }
-        let answer = ask(shared, mirror, request, Some(HasAlternative(Wait::BRIEF))).await;
+        let answer = ask(
+            shared,
+            mirror,
+            request,
+            Some(HasAlternative(OutageTimeout::BRIEF)),
+        )
+        .await;
         match answer.status() {
             // The block may apply only to this mirror, so try the next upstream.
             _ if answer.extensions().get::<Blocked>().is_some() => {}
@@ -101,7 +107,7 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     if down.is_empty() {
         return registry(None).await;
     }
-    let answer = registry(Some(HasAlternative(Wait::PATIENT))).await;
+    let answer = registry(Some(HasAlternative(OutageTimeout::PATIENT))).await;
     if !is_unavailable(answer.status()) {
         return answer;
     }
@@ -173,7 +179,7 @@ async fn ask(
     };
     let answer = anonymous::send(&shared.client, &mirror.origin, &request, send).await;
     let mut answer = answer.unwrap_or_else(|error| relay::failure(shared, &error));
-    match Links::absolute(asked).translate(answer.headers_mut()) {
+    match LinkRewriter::absolute(asked).translate(answer.headers_mut()) {
         Some(()) => answer,
         None => error_response::unreachable("a mirror refers to an invalid URL"),
     }

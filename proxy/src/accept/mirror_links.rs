@@ -71,7 +71,7 @@ fn rewrite_value(
 }
 
 /// One request to the mirror.
-pub(crate) struct Links {
+pub(crate) struct LinkRewriter {
     /// The URL that the registry is asked for.
     pub(crate) asked: Url,
     /// The beginning of its path that the client does not see. Without one, no URL leads through the mirror.
@@ -82,7 +82,7 @@ pub(crate) struct Links {
     pub(crate) mirror: Option<Authority>,
 }
 
-impl Links {
+impl LinkRewriter {
     /// For a response of another server than the registry.
     pub(crate) const fn absolute(asked: Url) -> Self {
         Self {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn translated(namespace: Option<&str>, name: &'static str, value: &str) -> Option<String> {
-        let links = Links {
+        let links = LinkRewriter {
             asked: "https://r.example/v2/a/tags/list?n=1".parse().ok()?,
             prefix: Some(String::new()),
             namespace: namespace.map(str::to_owned),
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_upstreams_prefix_stays_hidden() {
-        let links = Links {
+        let links = LinkRewriter {
             asked: "https://r.example/hub/v2/a/tags/list".parse().unwrap(),
             prefix: Some("/hub".to_owned()),
             namespace: None,

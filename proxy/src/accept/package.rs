@@ -16,7 +16,7 @@ use crate::accept::blocks;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::serve::file::{Ranges, has_login, serve_or_redirect};
+use crate::serve::file::{SparseRangePolicy, has_login, serve_or_redirect};
 
 /// Serves the package, or has the request relayed, so that the client sees the first redirect itself.
 pub(super) async fn serve(
@@ -24,7 +24,13 @@ pub(super) async fn serve(
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<Response<Body>, Bypass> {
-    let answer = Box::pin(serve_or_redirect(shared, origin, request, Ranges::Shared)).await?;
+    let answer = Box::pin(serve_or_redirect(
+        shared,
+        origin,
+        request,
+        SparseRangePolicy::Shared,
+    ))
+    .await?;
     if !answer.status().is_redirection() {
         return Ok(answer);
     }
@@ -62,9 +68,14 @@ async fn follow(
         if turns_public || needs_cookie {
             return None;
         }
-        answer = Box::pin(serve_or_redirect(shared, &next, &request, Ranges::Shared))
-            .await
-            .ok()?;
+        answer = Box::pin(serve_or_redirect(
+            shared,
+            &next,
+            &request,
+            SparseRangePolicy::Shared,
+        ))
+        .await
+        .ok()?;
     }
     Some(answer)
 }

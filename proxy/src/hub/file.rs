@@ -14,10 +14,10 @@ use dfnode_content::catalogue::Catalogue;
 use dfnode_content::catalogue::notes::{Notes, is_of_nothing};
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
 use dfnode_content::upstream::{body, head, set};
-use dfnode_http::{Body, Wait};
+use dfnode_http::{Body, OutageTimeout};
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::hooks::Observer as _;
-use dfnode_source::hubs::{DigestKind, Expected, File, Hub, HubPath, Mismatch, Question, is_hash};
+use dfnode_source::hubs::{DigestKind, Expected, File, FileQuery, Hub, HubPath, Mismatch, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
     ACCEPT, ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
@@ -37,7 +37,7 @@ use crate::serve::download::{OpenError, ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
 use crate::serve::sparse;
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
 
@@ -45,7 +45,7 @@ const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
 /// the request against which to check the relayed response.
 pub(super) async fn serve(
     shared: &Arc<ProxyContext>,
-    site: &Site,
+    site: &HubSite,
     place: &HubPath,
     request: Request<()>,
     described: &mut Option<Fetch>,
@@ -63,7 +63,7 @@ pub(super) async fn serve(
         Credential::of(headers, shared.registries.authorizations.hash_key()),
         key_of(&[fetch.url.as_str()]),
     );
-    let range = (!is_head && wanted != RequestedRange::All).then_some(Ranged {
+    let range = (!is_head && wanted != RequestedRange::All).then_some(RangeRequest {
         shared,
         site,
         place,
@@ -121,7 +121,7 @@ pub(super) async fn serve(
         && file.length == Some(0)
         && file.digest.as_deref().is_some_and(is_of_nothing);
     if !is_head && !is_made_here {
-        let read = Read {
+        let read = AuthorizedFile {
             site,
             place,
             file,
@@ -183,13 +183,13 @@ enum FileMetadata {
 
 async fn describe(
     shared: &Arc<ProxyContext>,
-    site: &Site,
+    site: &HubSite,
     place: &HubPath,
     fetch: &Fetch,
 ) -> Result<FileMetadata, Bypass> {
     // A digest must not be older than the listing against which the client checks the file.
     let listed = shared.hubs.listed.get(&repository_key(place));
-    let question = Question {
+    let question = FileQuery {
         max_age: listed.map_or(Duration::ZERO, |at| at.elapsed()),
         wants_details: true,
     };
@@ -221,7 +221,7 @@ async fn describe(
 }
 
 /// The headers from which a client learns a file's commit and digest. `None` if it has no digest.
-fn headers_of(site: &Site, file: &File, witness: DescribedBy) -> Option<HeaderMap> {
+fn headers_of(site: &HubSite, file: &File, witness: DescribedBy) -> Option<HeaderMap> {
     let (mut headers, tag) = (HeaderMap::new(), format!("\"{}\"", file.digest.as_ref()?));
     let octets = HeaderValue::from_static("application/octet-stream");
     headers.insert(CONTENT_TYPE, octets);
@@ -242,16 +242,16 @@ fn headers_of(site: &Site, file: &File, witness: DescribedBy) -> Option<HeaderMa
 }
 
 /// A GET of a range.
-struct Ranged<'a> {
+struct RangeRequest<'a> {
     shared: &'a ProxyContext,
-    site: &'a Site,
+    site: &'a HubSite,
     place: &'a HubPath,
     request: &'a Request<()>,
     fetch: &'a Fetch,
     wanted: RequestedRange,
 }
 
-impl Ranged<'_> {
+impl RangeRequest<'_> {
     /// Responds from the hub to a sparse reader of a file in LFS. The hub judges that request, so `file` need not be
     /// fresh if the hub names the same commit again.
     async fn pass_if_sparse(&self, file: &File, is_fresh: bool) -> Option<Response<Body>> {
@@ -296,8 +296,8 @@ impl Ranged<'_> {
 }
 
 /// A file that the client may read.
-struct Read<'a> {
-    site: &'a Site,
+struct AuthorizedFile<'a> {
+    site: &'a HubSite,
     place: &'a HubPath,
     file: File,
     witness: DescribedBy,
@@ -306,7 +306,7 @@ struct Read<'a> {
     head_due: Instant,
 }
 
-impl Read<'_> {
+impl AuthorizedFile<'_> {
     async fn serve(
         self,
         shared: &Arc<ProxyContext>,
@@ -341,8 +341,8 @@ impl Read<'_> {
         let mut patience = Duration::MAX;
         if file.length.is_some() && is_hash(&file.revision) {
             let left = self.head_due.saturating_duration_since(Instant::now());
-            if left < shared.timeouts.node + Wait::LATE {
-                patience = left.saturating_sub(Wait::LATE);
+            if left < shared.timeouts.node + OutageTimeout::LATE {
+                patience = left.saturating_sub(OutageTimeout::LATE);
             }
         }
         let started = open_within(shared, fetch.clone(), wanted, patience, Duration::ZERO).await;

@@ -13,13 +13,13 @@ use hyper::{Method, Request, Response};
 use tokio::time::Instant;
 
 use super::file::fetch_of;
-use super::path::Listing;
+use super::path::ApiQuery;
 use super::state::repository_key;
 use super::{catalogue, page, recording, stale_if_error};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::serve::relay;
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 /// The limit on a form that names paths. Only the hub answers a longer one.
 const MAX_FORM_BYTES: usize = 256 * 1024;
@@ -27,7 +27,7 @@ const MAX_FORM_BYTES: usize = 256 * 1024;
 /// Serves a request about the repository whose `top` folder is given, if its name is valid.
 pub(super) async fn serve(
     shared: &Arc<ProxyContext>,
-    site: &Site,
+    site: &HubSite,
     top: Option<HubPath>,
     mut request: Request<Body>,
 ) -> Response<Body> {
@@ -93,7 +93,7 @@ async fn form_of(top: Option<&HubPath>, request: &mut Request<Body>) -> Option<B
     let is_form = request.headers().get(CONTENT_TYPE)? == "application/x-www-form-urlencoded";
     if !is_form
         || request.method() != Method::POST
-        || Listing::of(top?, request.uri())?.0 != Listing::Paths
+        || ApiQuery::of(top?, request.uri())?.0 != ApiQuery::Paths
     {
         return None;
     }

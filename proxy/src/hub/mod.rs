@@ -27,16 +27,16 @@ use hyper::header::{ACCEPT, ACCEPT_ENCODING, HeaderValue};
 use hyper::{Method, Request, Response};
 
 pub(crate) use self::path::HubRoute;
-pub(crate) use self::state::Hubs;
+pub(crate) use self::state::HubState;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::serve::relay;
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 /// Serves a request to a hub. `shareable` is its head without the headers that are addressed to a proxy.
 pub(crate) async fn serve(
     shared: &Arc<ProxyContext>,
-    site: &Site,
+    site: &HubSite,
     target: HubRoute,
     shareable: Request<()>,
     mut request: Request<Body>,

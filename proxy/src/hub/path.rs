@@ -5,7 +5,7 @@ use hyper::Uri;
 use percent_encoding::percent_decode_str;
 use url::form_urlencoded;
 
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 /// What a request is for.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) enum HubRoute {
 
 impl HubRoute {
     /// Returns `None` for everything else, such as uploads, searches and the hub's registry.
-    pub(crate) fn of(site: &Site, uri: &Uri) -> Option<Self> {
+    pub(crate) fn of(site: &HubSite, uri: &Uri) -> Option<Self> {
         let path = uri.path().strip_prefix(&site.prefix)?.strip_prefix('/')?;
         let segments: Vec<_> = path.split('/').collect();
         let query = uri.query().unwrap_or_default();
@@ -86,7 +86,7 @@ impl HubRoute {
 
 /// What a request to the API of Hugging Face asks of a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Listing {
+pub(super) enum ApiQuery {
     /// Its commit, and the names of its files.
     Description,
     Folder {
@@ -96,7 +96,7 @@ pub(super) enum Listing {
     Paths,
 }
 
-impl Listing {
+impl ApiQuery {
     /// Also returns the revision and folder. Returns `None` for a later page.
     pub(super) fn of(top: &HubPath, uri: &Uri) -> Option<(Self, HubPath)> {
         let (_, rest) = uri.path().split_once(&format!("/api/{}", top.name()))?;
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     fn target(hub: Hub, path: &str) -> String {
-        let site = Site::new(hub, &"https://h/at".parse().unwrap());
+        let site = HubSite::new(hub, &"https://h/at".parse().unwrap());
         match HubRoute::of(&site, &format!("/at{path}").parse().unwrap()) {
             Some(HubRoute::File(it)) => format!("{} {} {}", it.name(), it.revision, it.path),
             Some(HubRoute::Listing(top)) => format!("list {:?}", top.map(|top| top.name())),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree};
+use dfnode_content::catalogue::notes::{HubPage, Item, NoteBody, Repository, Tree};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::{head, is_unavailable};
 use dfnode_http::{Body, ResponseClass, classify, copy};
@@ -13,9 +13,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::page::{self, COMMIT, ERROR_CODE, NO_SUCH_FILE};
-use super::path::Listing;
+use super::path::ApiQuery;
 use crate::context::ProxyContext;
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 fn target_of(request: &Request<()>) -> &str {
     request
@@ -31,13 +31,13 @@ fn repository_of(shared: &ProxyContext, place: &HubPath) -> Option<Repository> {
 /// Notes a page of a listing, whose request was `sent` at that time.
 pub(super) fn saw_page(
     shared: &Arc<ProxyContext>,
-    site: &Site,
+    site: &HubSite,
     top: &HubPath,
     mut request: Request<()>,
     sent: Instant,
     mut page: HubPage,
 ) {
-    let (listing, place) = Listing::of(top, request.uri()).unzip();
+    let (listing, place) = ApiQuery::of(top, request.uri()).unzip();
     let place = place.unwrap_or_else(|| top.clone());
     let Some(repository) = repository_of(shared, &place).filter(Repository::takes_notes) else {
         return;
@@ -45,7 +45,7 @@ pub(super) fn saw_page(
     let repository = repository.since(sent);
     if !repository.is_news(target_of(&request), &page.json) {
         // Another client or host may have seen another commit meanwhile.
-        if listing == Some(Listing::Description)
+        if listing == Some(ApiQuery::Description)
             && let Some(commit) = page::commit_of(&page)
         {
             shared
@@ -76,13 +76,13 @@ pub(super) fn saw_page(
         let is_whole =
             query.eq_ignore_ascii_case("recursive=true&expand=false") && page.link.is_none();
         if is_whole
-            && listing == Some(Listing::Folder { is_recursive: true })
+            && listing == Some(ApiQuery::Folder { is_recursive: true })
             && is_hash(&place.revision)
             && let Some(tree) = tree_of(&place, &page)
         {
             repository.write_tree(&place.revision, &tree).await;
         }
-        let commit = page::commit_of(&page).filter(|_| listing == Some(Listing::Description));
+        let commit = page::commit_of(&page).filter(|_| listing == Some(ApiQuery::Description));
         let described = commit
             .as_ref()
             .and_then(|it| Some((it, page::paths_of(&page)?)));
@@ -91,7 +91,7 @@ pub(super) fn saw_page(
                 repository.write_paths(commit, paths).await;
             }
         };
-        let (target, record) = (target_of(&request), Record::Page(page));
+        let (target, record) = (target_of(&request), NoteBody::Page(page));
         tokio::join!(
             paths,
             repository.write_page(target, &record, commit.as_deref())
@@ -150,7 +150,7 @@ impl NegativeResponse {
 /// top folder.
 pub(super) fn saw_relayed(
     shared: &Arc<ProxyContext>,
-    site: &Site,
+    site: &HubSite,
     place: &HubPath,
     request: &Request<()>,
     answer: &Response<Body>,
@@ -202,7 +202,7 @@ pub(super) fn saw_relayed(
             NegativeResponse::File(commit) => repository.write_absent(&commit).await,
             NegativeResponse::Folder => {
                 repository
-                    .write_page(target_of(&request), &Record::Absent, None)
+                    .write_page(target_of(&request), &NoteBody::Absent, None)
                     .await;
             }
         }

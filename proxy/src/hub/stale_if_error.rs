@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_content::catalogue::notes::{HubPage, Item, Record, Repository, Tree, WantedFiles};
+use dfnode_content::catalogue::notes::{HubPage, Item, NoteBody, Repository, Tree, WantedFiles};
 use dfnode_http::{Body, OutageReason};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{HubPath, is_hash};
@@ -13,7 +13,7 @@ use url::form_urlencoded;
 
 use super::file::fetch_of;
 use super::page::{self, absent};
-use super::path::Listing;
+use super::path::ApiQuery;
 use crate::context::ProxyContext;
 
 /// The length of a SHA-256, which only the files in LFS have.
@@ -46,7 +46,7 @@ pub(super) async fn listing(
 ) -> Option<Response<Body>> {
     let uri = asked.uri();
     let (listing, mut place) =
-        Listing::of(top, uri).map_or_else(|| (None, top.clone()), |(it, place)| (Some(it), place));
+        ApiQuery::of(top, uri).map_or_else(|| (None, top.clone()), |(it, place)| (Some(it), place));
     let repository = |place: &HubPath| Repository::of(&shared.notes, place, None);
     if !place.has_owner() {
         place = repository(&place)?
@@ -69,9 +69,9 @@ pub(super) async fn listing(
         Some((listing, (commit, tree)))
     };
     match tokio::join!(repository.recall_page(&target), tree) {
-        (Some(Record::Page(page)), None) => Some(page::response(page)),
+        (Some(NoteBody::Page(page)), None) => Some(page::response(page)),
         // The hub's own page has more details, but may be of another commit.
-        (Some(Record::Page(page)), Some((_, (commit, _))))
+        (Some(NoteBody::Page(page)), Some((_, (commit, _))))
             if page.link.is_none()
                 && (is_hash(&place.revision)
                     || page::commit_of(&page).as_ref() == Some(&commit)) =>
@@ -84,23 +84,23 @@ pub(super) async fn listing(
                 None => absent(Some(commit)),
             },
         ),
-        (Some(Record::Absent), None) => Some(absent(None)),
+        (Some(NoteBody::Absent), None) => Some(absent(None)),
         (_, None) => None,
     }
 }
 
 /// The hub's JSON for the `tree` of the folder at `place`, which names a commit. Git has no empty folders.
-fn worded(listing: Listing, place: &HubPath, tree: &Tree, form: &[u8]) -> Option<String> {
+fn worded(listing: ApiQuery, place: &HubPath, tree: &Tree, form: &[u8]) -> Option<String> {
     tree.below("").next()?;
     let named: BTreeSet<_> = form_urlencoded::parse(form)
         .filter(|it| it.0 == "paths")
         .map(|it| it.1)
         .collect();
     let is_wanted = |path: &str| match listing {
-        Listing::Folder { is_recursive } => is_recursive || !path.contains('/'),
-        Listing::Paths | Listing::Description => named.contains(path),
+        ApiQuery::Folder { is_recursive } => is_recursive || !path.contains('/'),
+        ApiQuery::Paths | ApiQuery::Description => named.contains(path),
     };
-    if listing == Listing::Description {
+    if listing == ApiQuery::Description {
         let files = array(
             tree.below("")
                 .map(|it| json!({"rfilename": it.path, "size": it.length})),
@@ -165,7 +165,7 @@ mod tests {
             ("paths-info/main", "b/c a"),
         ] {
             let uri = format!("/api/models/o/r/{rest}").parse().unwrap();
-            let (listing, place) = Listing::of(&top, &uri).unwrap();
+            let (listing, place) = ApiQuery::of(&top, &uri).unwrap();
             let json = worded(listing, &place, &tree, b"paths=a&paths=b%2Fc&paths=z").unwrap();
             let items: Vec<Value> = serde_json::from_str(&json).unwrap();
             let paths: Vec<_> = items

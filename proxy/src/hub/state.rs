@@ -32,7 +32,7 @@ pub(super) fn repository_key(place: &HubPath) -> Key {
 
 /// What one listener has lately learned of hubs.
 #[derive(Debug)]
-pub(crate) struct Hubs {
+pub(crate) struct HubState {
     /// The files that a HEAD was answered for. Each authorizes one GET.
     pub(super) announced: ExpiringMap<(Credential, Key), (File, DescribedBy)>,
     /// What the hub last said of each file, for sparse readers. An entry authorizes nothing.
@@ -44,7 +44,7 @@ pub(crate) struct Hubs {
     abandoned: Arc<Semaphore>,
 }
 
-impl Hubs {
+impl HubState {
     /// Runs `asking`, and lets it finish if the client leaves. A client that has timed out tries again, and its next
     /// request then finds the connection open.
     pub(super) async fn outlasting_its_client<T: Send + 'static>(
@@ -63,7 +63,7 @@ impl Hubs {
 
 struct OpenRequest<'a, T: Send + 'static> {
     asking: Option<BoxFuture<'static, T>>,
-    hubs: &'a Hubs,
+    hubs: &'a HubState,
 }
 
 impl<T: Send + 'static> Drop for OpenRequest<'_, T> {
@@ -77,7 +77,7 @@ impl<T: Send + 'static> Drop for OpenRequest<'_, T> {
     }
 }
 
-impl Default for Hubs {
+impl Default for HubState {
     fn default() -> Self {
         Self {
             announced: ExpiringMap::new(AUTHORIZATION_TTL),

@@ -12,7 +12,7 @@ use hyper::header::{HeaderName, LINK};
 use super::page::LINKED_SIZE;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
-use crate::tools::Site;
+use crate::tools::HubSite;
 
 /// `huggingface_hub` refuses to read a longer file over HTTP.
 const MAX_HTTP_BYTES: u64 = 50_000_000_000;
@@ -40,7 +40,7 @@ pub(super) fn hide(answer: &mut Response<Body>) {
 /// with a GET, which is shared.
 pub(super) async fn offer(
     shared: &ProxyContext,
-    site: &Site,
+    site: &HubSite,
     fetch: &Fetch,
     place: &HubPath,
     witness: DescribedBy,

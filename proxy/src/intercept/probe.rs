@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_content::upstream::hosts::{Verdict, is_registry_response};
+use dfnode_content::upstream::hosts::{IsRegistry, is_registry_response};
 use dfnode_content::upstream::{Connections, body, is_unavailable};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -22,9 +22,9 @@ const MAX_BODY_BYTES: usize = 4096;
 const API_VERSION: &str = "docker-distribution-api-version";
 
 /// Classifies `origin` by its response to `GET /v2/`.
-pub(crate) async fn classify(upstream: Connections, origin: Origin) -> Verdict {
+pub(crate) async fn classify(upstream: Connections, origin: Origin) -> IsRegistry {
     let Some(uri) = origin.uri("/v2/") else {
-        return Verdict::Other;
+        return IsRegistry::Other;
     };
     let mut request = Request::new(body::empty());
     *request.method_mut() = Method::GET;
@@ -34,26 +34,26 @@ pub(crate) async fn classify(upstream: Connections, origin: Origin) -> Verdict {
         HeaderValue::from_static(concat!("dfnode/", env!("CARGO_PKG_VERSION"))),
     );
     match timeout(TIMEOUT, upstream.send(request)).await {
-        Ok(Ok(answer)) if is_registry(answer.headers()) => Verdict::Registry,
+        Ok(Ok(answer)) if is_registry(answer.headers()) => IsRegistry::Registry,
         Ok(Ok(answer)) if !is_unavailable(answer.status()) => classify_by_body(answer).await,
-        Ok(_) | Err(_) => Verdict::Unclear,
+        Ok(_) | Err(_) => IsRegistry::Unclear,
     }
 }
 
 /// Classifies a response without the API version header, which is optional.
-async fn classify_by_body(answer: Response<Incoming>) -> Verdict {
+async fn classify_by_body(answer: Response<Incoming>) -> IsRegistry {
     let status = answer.status();
     let body = Limited::new(answer.into_body(), MAX_BODY_BYTES).collect();
     match timeout(TIMEOUT, body).await {
         Ok(body) => {
             let is_theirs = body.is_ok_and(|body| is_registry_response(status, &body.to_bytes()));
             if is_theirs {
-                Verdict::Registry
+                IsRegistry::Registry
             } else {
-                Verdict::Other
+                IsRegistry::Other
             }
         }
-        Err(_elapsed) => Verdict::Unclear,
+        Err(_elapsed) => IsRegistry::Unclear,
     }
 }
 

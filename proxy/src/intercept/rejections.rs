@@ -68,10 +68,10 @@ impl RejectionSign {
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRejections(Mutex<Records>);
 
-type Records = BTreeMap<(Authority, ClientKind), Record>;
+type Records = BTreeMap<(Authority, ClientKind), RejectionHistory>;
 
 #[derive(Debug, Clone, Copy)]
-struct Record {
+struct RejectionHistory {
     noted: Instant,
     /// Whether it has ever made a request.
     has_trusted: bool,
@@ -88,7 +88,7 @@ struct Record {
     trust: Option<HostTrust>,
 }
 
-impl Record {
+impl RejectionHistory {
     fn new(has_trusted: bool) -> Self {
         Self {
             noted: Instant::now(),
@@ -148,7 +148,7 @@ impl CertificateRejections {
         self.0
             .lock()
             .values()
-            .filter_map(Record::watched_user)
+            .filter_map(RejectionHistory::watched_user)
             .collect()
     }
 
@@ -175,8 +175,11 @@ impl CertificateRejections {
     /// Records that a client has accepted the certificate. Returns whether it was the last one that distrusted it.
     pub(crate) fn note_request(&self, host: &Authority, client: ClientKind) -> bool {
         let mut records = self.0.lock();
-        let before = std::mem::replace(record_of(&mut records, host, client), Record::new(true));
-        let distrusts = |record: &Record| !record.tunnel_time.is_zero();
+        let before = std::mem::replace(
+            record_of(&mut records, host, client),
+            RejectionHistory::new(true),
+        );
+        let distrusts = |record: &RejectionHistory| !record.tunnel_time.is_zero();
         distrusts(&before)
             && !records
                 .iter()
@@ -233,7 +236,11 @@ impl CertificateRejections {
     }
 }
 
-fn record_of<'a>(records: &'a mut Records, host: &Authority, client: ClientKind) -> &'a mut Record {
+fn record_of<'a>(
+    records: &'a mut Records,
+    host: &Authority,
+    client: ClientKind,
+) -> &'a mut RejectionHistory {
     let key = (host.clone(), client);
     if records.len() >= MAX_CLIENTS && !records.contains_key(&key) {
         let oldest = records.iter().min_by_key(|(_, record)| record.noted);
@@ -241,7 +248,9 @@ fn record_of<'a>(records: &'a mut Records, host: &Authority, client: ClientKind)
             records.remove(&oldest);
         }
     }
-    records.entry(key).or_insert_with(|| Record::new(false))
+    records
+        .entry(key)
+        .or_insert_with(|| RejectionHistory::new(false))
 }
 
 #[cfg(test)]

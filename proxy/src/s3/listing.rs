@@ -10,7 +10,7 @@ use hyper::header::AUTHORIZATION;
 use hyper::{Method, Request, Response, StatusCode};
 use url::form_urlencoded;
 
-use super::request::{OPERATION, Store};
+use super::request::{OPERATION, StoreHost};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
@@ -29,7 +29,7 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn of(store: &Store, origin: &Origin, request: &Request<Body>) -> Option<Self> {
+    pub(crate) fn of(store: &StoreHost, origin: &Origin, request: &Request<Body>) -> Option<Self> {
         let query = request
             .uri()
             .query()

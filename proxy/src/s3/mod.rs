@@ -31,8 +31,8 @@ pub(crate) use self::grants::Grants;
 pub(crate) use self::listing::Listing;
 use self::outage::StaleRequest;
 pub(crate) use self::readers::Readers;
-use self::request::Read;
-pub(crate) use self::request::{Object, Store, is_signed};
+use self::request::RequestedBytes;
+pub(crate) use self::request::{Object, StoreHost, is_signed};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
@@ -52,7 +52,7 @@ pub(crate) async fn serve(
     request: Request<Body>,
 ) -> Response<Body> {
     let url = object.url(None).filter(|_| request.method() == Method::GET);
-    let is_latest = Read::of(&request).is_ok_and(|read| read.version.is_none());
+    let is_latest = RequestedBytes::of(&request).is_ok_and(|read| read.version.is_none());
     let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
     let stale = StaleRequest::of(shared, origin, object, &request);
     let answering = Box::pin(share_or_relay(shared, origin, object, request));
@@ -92,9 +92,9 @@ async fn share_or_relay(
     request: Request<Body>,
 ) -> Response<Body> {
     let account = request.extensions().get::<Account>().cloned();
-    let why = match Read::of(&request) {
+    let why = match RequestedBytes::of(&request) {
         Ok(read) => {
-            let client = Client {
+            let client = SharedGet {
                 shared,
                 origin,
                 request: as_sent(&request),
@@ -118,14 +118,14 @@ fn as_sent(request: &Request<Body>) -> Request<()> {
 }
 
 /// A GET that can be shared.
-struct Client<'a> {
+struct SharedGet<'a> {
     shared: &'a Arc<ProxyContext>,
     origin: &'a Origin,
     request: Request<()>,
-    read: Read,
+    read: RequestedBytes,
 }
 
-impl Client<'_> {
+impl SharedGet<'_> {
     async fn serve(self, object: &Object, account: Account) -> Result<Response<Body>, Bypass> {
         let (shared, origin) = (self.shared, self.origin);
         let (fetch, public) = Box::pin(fetch::choose(&self, object)).await?;

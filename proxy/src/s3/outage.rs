@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::upstream::{body, url_of};
-use dfnode_http::{Body, Wait, classify, copy};
+use dfnode_http::{Body, OutageTimeout, classify, copy};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_source::normalize;
 use hyper::header::{ETAG, HeaderMap, IF_MATCH, LAST_MODIFIED, WARNING};
@@ -15,7 +15,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use tokio::select;
 use tracing::warn;
 
-use super::request::{self, Object, Read};
+use super::request::{self, Object, RequestedBytes};
 use super::{as_sent, fetch};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
@@ -43,7 +43,7 @@ impl<'a> StaleRequest<'a> {
         object: &Object,
         request: &Request<Body>,
     ) -> Option<Self> {
-        let read = Read::of_get_or_head(request).ok()?;
+        let read = RequestedBytes::of_get_or_head(request).ok()?;
         let (request, version) = (as_sent(request), read.version.as_deref());
         let name = normalize(&object.url(version)?).ok()?;
         let mut fetch = fetch::anonymous(name, url_of(origin, &request)?, version);
@@ -66,7 +66,7 @@ impl<'a> StaleRequest<'a> {
         let (connections, path) = (&self.shared.client.connections, self.request.uri().path());
         let after_silence = async {
             connections
-                .outage_reason(self.origin, path, Wait::PATIENT)
+                .outage_reason(self.origin, path, OutageTimeout::PATIENT)
                 .await;
             Box::pin(self.respond()).await
         };

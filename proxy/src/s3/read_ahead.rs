@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::grants::Grant;
 use super::readers::IDLE_TTL;
 use crate::context::ProxyContext;
-use crate::usage::{Account, Origins};
+use crate::usage::{Account, ByteOrigins};
 
 /// Notes that a client reads `range`, and fetches what follows if it reads in order.
 pub(super) fn follow(
@@ -35,7 +35,7 @@ pub(super) fn follow(
         let Ok(mut download) = own.node.fetch(Client::CALLER, fetch).await else {
             return;
         };
-        let (origins, mut task) = (Arc::<Origins>::default(), None);
+        let (origins, mut task) = (Arc::<ByteOrigins>::default(), None);
         let mut tally = account.tally(Arc::clone(&origins));
         while let Ok(Some(Ok(event))) = timeout(IDLE_TTL, download.next()).await {
             match event {

@@ -15,7 +15,7 @@ pub(super) const IDLE_TTL: Duration = Duration::from_mins(1);
 
 /// The run of each version that is being read.
 #[derive(Debug)]
-pub(crate) struct Readers(Mutex<ExpiringMap<[u8; 32], Run>>);
+pub(crate) struct Readers(Mutex<ExpiringMap<[u8; 32], SequentialRun>>);
 
 impl Default for Readers {
     fn default() -> Self {
@@ -36,7 +36,7 @@ impl Readers {
 
 /// Requests for neighbouring ranges. Clients send several at once, so they arrive only roughly in order.
 #[derive(Debug, Clone, Default)]
-struct Run {
+struct SequentialRun {
     span: Range<u64>,
     requests: u32,
     requested: u64,
@@ -44,7 +44,7 @@ struct Run {
     fetched: u64,
 }
 
-impl Run {
+impl SequentialRun {
     /// Adds a request. Returns the range to fetch ahead, if any.
     fn add(&mut self, range: &Range<u64>, length: u64) -> Option<Range<u64>> {
         let is_near = range.start <= self.span.end.saturating_add(MAX_AHEAD_BYTES)
@@ -80,7 +80,7 @@ mod tests {
 
     /// What is fetched ahead for reads of a MiB at these offsets, all in MiB.
     fn ahead(offsets: impl IntoIterator<Item = u64>, length: u64) -> Vec<Range<u64>> {
-        let mut run = Run::default();
+        let mut run = SequentialRun::default();
         let add = |at: u64| run.add(&(at * MIB..(at + 1) * MIB), length * MIB);
         let ranges = offsets.into_iter().filter_map(add);
         ranges.map(|it| it.start / MIB..it.end / MIB).collect()

@@ -42,13 +42,13 @@ const CONDITIONS: [HeaderName; 3] = [IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODI
 
 /// One name of a store.
 #[derive(Debug)]
-pub(crate) struct Store {
+pub(crate) struct StoreHost {
     origin: Origin,
     /// The store's URL in the names of tasks.
     pub(crate) endpoint: String,
 }
 
-impl Store {
+impl StoreHost {
     pub(crate) fn all_of(url: &StoreUrl) -> Vec<Self> {
         let endpoint = url.to_string();
         let store = |url: &StoreUrl, endpoint: &str| Self {
@@ -122,14 +122,14 @@ impl Object {
 
 /// What a GET of an object asks for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Read {
+pub(super) struct RequestedBytes {
     pub(super) wanted: RequestedRange,
     pub(super) version: Option<String>,
     /// Whether it has a condition besides `If-Match`.
     pub(super) has_condition: bool,
 }
 
-impl Read {
+impl RequestedBytes {
     pub(super) fn of(request: &Request<Body>) -> Result<Self, Bypass> {
         if request.method() == Method::HEAD {
             return Err(Bypass::NoContent);
@@ -261,7 +261,10 @@ mod tests {
 
     fn url_of(store: &str, asked: &str) -> Option<String> {
         let uri: Uri = asked.parse().unwrap();
-        let (origin, stores) = (Origin::of_uri(&uri)?, Store::all_of(&store.parse().ok()?));
+        let (origin, stores) = (
+            Origin::of_uri(&uri)?,
+            StoreHost::all_of(&store.parse().ok()?),
+        );
         let object = stores.iter().find_map(|it| it.object(&origin, &uri))?;
         let url = percent_encoding::percent_decode_str(object.url(None)?.as_str()).collect();
         String::from_utf8(url).ok()
@@ -309,7 +312,11 @@ mod tests {
         ] {
             let request = Request::builder().method(method).header(header, "1");
             let request = request.uri(format!("/b/k?{query}")).body(body::empty());
-            assert_eq!(Read::of(&request.unwrap()).err(), expected, "{query}");
+            assert_eq!(
+                RequestedBytes::of(&request.unwrap()).err(),
+                expected,
+                "{query}"
+            );
         }
     }
 

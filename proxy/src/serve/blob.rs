@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::authorization_cache::Key;
-use dfnode_content::registry::authorize::{self, Verdict};
+use dfnode_content::registry::authorize::{self, AuthorizationResult};
 use dfnode_content::registry::probe::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
 use dfnode_content::upstream::{body, head, set, url_of};
-use dfnode_http::{Body, Wait};
+use dfnode_http::{Body, OutageTimeout};
 use dfnode_node::get::{Claim, Fetch, GetRequest, SourcePolicy};
 use dfnode_tracker::{Layout, MIN_BLOCK_BYTES, TaskId};
 use hyper::header::{
@@ -94,14 +94,14 @@ pub(crate) async fn serve(
         claim.as_ref(),
     );
     let (length, source, claim) = match Box::pin(verdict).await {
-        Verdict::Allowed { length } => (length, SourcePolicy::Auto, claim),
-        Verdict::Noted { length } => (length, SourcePolicy::Never, None),
-        Verdict::Denied(answer) => {
+        AuthorizationResult::Allowed { length } => (length, SourcePolicy::Auto, claim),
+        AuthorizationResult::Noted { length } => (length, SourcePolicy::Never, None),
+        AuthorizationResult::Denied(answer) => {
             shared.stats.refusals.add(1);
             return Ok(*answer);
         }
-        Verdict::Failed(error) => return Ok(relay::failure(shared, &error)),
-        Verdict::Unclear => return Err(Bypass::Response),
+        AuthorizationResult::Failed(error) => return Ok(relay::failure(shared, &error)),
+        AuthorizationResult::Unclear => return Err(Bypass::Response),
     };
     get.source = source;
     if get.content.is_none() {
@@ -200,7 +200,7 @@ impl Blob {
     pub(crate) async fn respond(&self, wanted: RequestedRange) -> Result<Response<Body>, Bypass> {
         let (shared, digest, length) = (&self.shared, &self.digest, self.length);
         // A client that has already waited must not wait for the head as long again, because it may give up.
-        let patience = if self.delay < Wait::LATE {
+        let patience = if self.delay < OutageTimeout::LATE {
             Duration::MAX
         } else {
             LATE_HEAD_DELAY

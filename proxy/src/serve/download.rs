@@ -15,9 +15,9 @@ use tokio::time::timeout;
 
 use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::serve::failover::{FailoverBody, Source, Validator};
+use crate::serve::failover::{FailoverBody, RetryRequest, Validator};
 use crate::serve::range::RequestedRange;
-use crate::usage::Origins;
+use crate::usage::ByteOrigins;
 
 /// A head that only the node can supply waits at most so many stall timeouts on a host that is behind.
 const MAX_HEAD_STALLS: u32 = 4;
@@ -27,7 +27,7 @@ pub(crate) async fn open(
     shared: &ProxyContext,
     get: impl Into<Fetch>,
     wanted: RequestedRange,
-) -> Result<Started, OpenError> {
+) -> Result<StartedDownload, OpenError> {
     let stalls = shared.node.hooks().multiplier().min(MAX_HEAD_STALLS);
     let delay = shared.timeouts.node * (stalls - 1);
     open_within(shared, get.into(), wanted, Duration::MAX, delay).await
@@ -42,7 +42,7 @@ pub(crate) async fn open_within(
     wanted: RequestedRange,
     patience: Duration,
     delay: Duration,
-) -> Result<Started, OpenError> {
+) -> Result<StartedDownload, OpenError> {
     let range = match wanted {
         RequestedRange::From(first, last) => Some((first, last)),
         RequestedRange::All | RequestedRange::Last(_) => None,
@@ -66,7 +66,7 @@ pub(crate) async fn open_within(
         }
         Ok(Err(error)) => return Err(error.into()),
     };
-    Ok(Started {
+    Ok(StartedDownload {
         stream,
         length,
         late,
@@ -108,7 +108,7 @@ pub(crate) enum OpenError {
 
 /// A started download for an authorized client.
 #[derive(Debug)]
-pub(crate) struct Started {
+pub(crate) struct StartedDownload {
     pub(crate) stream: Box<ByteStream>,
     /// `None` if the node has not started to deliver.
     pub(crate) length: Option<u64>,
@@ -136,7 +136,7 @@ pub(crate) async fn part(
     origin: &Origin,
     request: Request<()>,
     get: impl Into<Fetch>,
-    started: Started,
+    started: StartedDownload,
     wanted: RequestedRange,
     whole: ResourceMetadata,
 ) -> Option<Response<Body>> {
@@ -172,7 +172,7 @@ pub(crate) async fn part(
         CONTENT_LENGTH,
         (end - first).to_string(),
     );
-    let (get, origins) = (get.into(), Arc::<Origins>::default());
+    let (get, origins) = (get.into(), Arc::<ByteOrigins>::default());
     // An empty response has no end to hold back.
     let is_empty = |it: &ContentName| {
         Hasher::new(&[Algorithm::of(&it.digest)])
@@ -183,7 +183,7 @@ pub(crate) async fn part(
         return None;
     }
     answer.extensions_mut().insert(Arc::clone(&origins));
-    let source = Source {
+    let source = RetryRequest {
         origins,
         shared: Arc::clone(shared),
         origin: origin.clone(),

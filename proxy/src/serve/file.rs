@@ -17,7 +17,7 @@ use dfnode_content::registry::authorize::holds_for_any_range;
 use dfnode_content::registry::probe;
 use dfnode_content::upstream::credential::{for_source, is_plain};
 use dfnode_content::upstream::{UpstreamError, head, url_of};
-use dfnode_http::{Body, ResponseClass, Wait, classify, copy};
+use dfnode_http::{Body, OutageTimeout, ResponseClass, classify, copy};
 use dfnode_node::get::{ByteStream, Fetch, GetRequest, NO_VALIDATOR, SourcePolicy};
 use dfnode_node::source::{held, is_credentialed, named_version, validated_version, varies};
 use dfnode_source::{is_for_one_user, is_from_own_url};
@@ -67,7 +67,7 @@ pub(crate) fn is_shared(shared: &ProxyContext, origin: &Origin, request: &Reques
 
 /// What happens to the ranges of a sparse reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ranges {
+pub(crate) enum SparseRangePolicy {
     MayPass,
     /// The cluster may have the file under the URL to which this one redirects.
     Shared,
@@ -79,7 +79,7 @@ pub(crate) async fn serve(
     origin: &Origin,
     request: &Request<()>,
 ) -> Result<Response<Body>, Bypass> {
-    let answer = serve_or_redirect(shared, origin, request, Ranges::MayPass).await?;
+    let answer = serve_or_redirect(shared, origin, request, SparseRangePolicy::MayPass).await?;
     if answer.status().is_redirection() {
         return Err(Bypass::Redirect);
     }
@@ -91,7 +91,7 @@ pub(crate) async fn serve_or_redirect(
     shared: &Arc<ProxyContext>,
     origin: &Origin,
     request: &Request<()>,
-    ranges: Ranges,
+    ranges: SparseRangePolicy,
 ) -> Result<Response<Body>, Bypass> {
     let wanted = RequestedRange::of(request.headers()).ok_or(Bypass::Range)?;
     check_for_content(request.headers())?;
@@ -101,7 +101,7 @@ pub(crate) async fn serve_or_redirect(
     let url = url_of(origin, request).ok_or(Bypass::OtherTarget)?;
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
-    if ranges == Ranges::MayPass && !shared.without_ranges.has(&name_of(&get.url)) {
+    if ranges == SparseRangePolicy::MayPass && !shared.without_ranges.has(&name_of(&get.url)) {
         sparse::check(shared, wanted, || get.clone().into()).await?;
     }
     let wanted = wanted.without_suffix(None).ok_or(Bypass::Range)?;
@@ -230,7 +230,9 @@ async fn after_silence(
     wanted: RequestedRange,
 ) -> Option<Response<Body>> {
     let (connections, path) = (&shared.client.connections, request.uri().path());
-    connections.outage_reason(origin, path, Wait::PATIENT).await;
+    connections
+        .outage_reason(origin, path, OutageTimeout::PATIENT)
+        .await;
     let silence = UpstreamError::Silent(origin.authority.to_string());
     Box::pin(without_source(
         shared,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_content::upstream::body;
-use dfnode_content::upstream::tokens::Token;
+use dfnode_content::upstream::tokens::TokenResponse;
 use dfnode_http::Body;
 use hyper::{Method, Request, Response};
 use tokio::time::timeout;
@@ -68,7 +68,7 @@ pub(crate) async fn serve(
     };
     match (leader, token) {
         (Some(leader), Ok(body)) => {
-            let token = Token {
+            let token = TokenResponse {
                 head: Arc::new(head.clone()),
                 body: body.clone(),
             };

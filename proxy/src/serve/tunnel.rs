@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio_util::io::{InspectReader, InspectWriter};
 use tracing::debug;
 
-use crate::drain::{Activity, Drain};
+use crate::drain::{Drain, InFlightCounter};
 
 /// The proxy cannot see the requests in a tunnel, so a drain takes this much silence as their end.
 const SILENCE: Duration = Duration::from_secs(2);
@@ -47,7 +47,7 @@ pub(crate) async fn copy(
 /// Counts a byte as unfinished from when one end reads it until the other writes it.
 fn counted(
     end: impl AsyncRead + AsyncWrite + Unpin,
-    bytes: &Activity,
+    bytes: &InFlightCounter,
 ) -> impl AsyncRead + AsyncWrite + Unpin {
     let end = InspectReader::new(end, |read| bytes.begin(read.len()));
     InspectWriter::new(end, |written| bytes.finish(written.len()))

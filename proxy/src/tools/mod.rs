@@ -11,7 +11,7 @@ use dfnode_source::hubs::Hub;
 
 pub use self::server_url::{HubUrl, ParseServerError, StoreUrl};
 use crate::origin::Origin;
-use crate::s3::Store;
+use crate::s3::StoreHost;
 
 pub(crate) const HUGGING_FACE: &str = "https://huggingface.co";
 const MODELSCOPE: &str = "https://modelscope.cn";
@@ -42,7 +42,7 @@ pub struct Tools {
 
 /// A hub and where it is.
 #[derive(Debug, Clone)]
-pub(crate) struct Site {
+pub(crate) struct HubSite {
     pub(crate) hub: Hub,
     pub(crate) origin: Origin,
     /// Empty, or segments that each begin with a slash.
@@ -51,7 +51,7 @@ pub(crate) struct Site {
     pub(crate) endpoint: String,
 }
 
-impl Site {
+impl HubSite {
     pub(crate) fn new(hub: Hub, url: &HubUrl) -> Self {
         Self {
             hub,
@@ -64,26 +64,26 @@ impl Site {
 
 /// [`Tools`], prepared for lookups.
 #[derive(Debug)]
-pub(crate) struct Servers {
+pub(crate) struct ServerIndex {
     /// Those behind the listener's two paths come first.
-    hubs: Vec<Site>,
-    pub(crate) stores: Vec<Store>,
+    hubs: Vec<HubSite>,
+    pub(crate) stores: Vec<StoreHost>,
     pub(crate) packages: bool,
     /// The hosts to intercept.
     pub(crate) hosts: Vec<HostPattern>,
 }
 
-impl Servers {
+impl ServerIndex {
     /// Pods cannot be expected to trust the node's authority, so for them only a hub that was named is intercepted.
     pub(crate) fn of(tools: &Tools, is_for_pods: bool) -> Self {
-        let public = |hub, url: &str| Site::new(hub, &url.parse().expect("the URL is constant"));
+        let public = |hub, url: &str| HubSite::new(hub, &url.parse().expect("the URL is constant"));
         let named = [
             (Hub::HuggingFace, &tools.hub, HUGGING_FACE),
             (Hub::ModelScope, &tools.modelscope, MODELSCOPE),
         ];
         let (mut hubs, mut hosts) = (Vec::new(), Vec::new());
         for (hub, url, usual) in named {
-            let site = url.as_ref().map(|url| Site::new(hub, url));
+            let site = url.as_ref().map(|url| HubSite::new(hub, url));
             hosts.extend(site.iter().map(|site| site.origin.authority.to_string()));
             hubs.push(site.unwrap_or_else(|| public(hub, usual)));
         }
@@ -91,8 +91,8 @@ impl Servers {
         if !is_for_pods {
             hosts.extend(hubs.iter().map(|site| site.origin.authority.to_string()));
         }
-        let stores: Vec<_> = tools.stores.iter().flat_map(Store::all_of).collect();
-        hosts.extend(stores.iter().map(Store::hosts));
+        let stores: Vec<_> = tools.stores.iter().flat_map(StoreHost::all_of).collect();
+        hosts.extend(stores.iter().map(StoreHost::hosts));
         if tools.packages {
             hosts.extend(packages::hosts().map(str::to_owned));
         }
@@ -105,7 +105,7 @@ impl Servers {
     }
 
     /// The listener's paths, each with its hub.
-    pub(crate) fn endpoints(&self) -> [(&'static str, &Site); 2] {
+    pub(crate) fn endpoints(&self) -> [(&'static str, &HubSite); 2] {
         [(HUB_PATH, &self.hubs[0]), (MODELSCOPE_PATH, &self.hubs[1])]
     }
 
@@ -120,7 +120,7 @@ impl Servers {
             .collect()
     }
 
-    pub(crate) fn hubs_at<'a>(&'a self, origin: &'a Origin) -> impl Iterator<Item = &'a Site> {
+    pub(crate) fn hubs_at<'a>(&'a self, origin: &'a Origin) -> impl Iterator<Item = &'a HubSite> {
         self.hubs.iter().filter(move |site| site.origin == *origin)
     }
 }
@@ -136,7 +136,7 @@ mod tests {
         let of_packages = packages::hosts().last().unwrap();
         let is_intercepted = |tools: &Tools, is_for_pods, host| {
             let host = Authority::parse(host, Some(443)).unwrap();
-            let hosts = Servers::of(tools, is_for_pods).hosts;
+            let hosts = ServerIndex::of(tools, is_for_pods).hosts;
             hosts.iter().any(|pattern| pattern.matches(&host))
         };
         assert!(is_intercepted(&tools, false, "huggingface.co"));

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::SeqCst;
 
-use dfnode_content::image::{ImageReader, Part, RegistryLogin};
+use dfnode_content::image::{ImagePart, ImageReader, RegistryLogin};
 use dfnode_content::registry::tasks_at;
 use dfnode_node::get::Fetch;
 use dfnode_proxy::Config;
@@ -326,7 +326,7 @@ async fn request_behind_mirror(length: usize) -> Fetch {
         name,
         RegistryLogin::Anonymous,
     );
-    let part = Part {
+    let part = ImagePart {
         digest: digest.parse().unwrap(),
         length: length as u64,
         is_manifest: false,

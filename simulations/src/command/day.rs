@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_simulations::{Day, DayReport, Snapshot, run_day};
+use dfnode_simulations::{DayParams, DayReport, Snapshot, run_day};
 
 use super::progress::Line;
 
@@ -37,7 +37,7 @@ pub(crate) struct DayArgs {
 
 impl DayArgs {
     pub(crate) fn run(self, heap: fn() -> usize) -> anyhow::Result<()> {
-        let day = Day {
+        let day = DayParams {
             nodes: self.nodes,
             length: Duration::try_from_secs_f64(self.hours * 3600.0)?,
             tasks: self.tasks,
@@ -45,7 +45,7 @@ impl DayArgs {
             stay: self.stay,
             cache_ttl: self.cache_ttl,
             remember: self.remember,
-            ..Day::default()
+            ..DayParams::default()
         };
         let report = {
             let mut line = Line::of(String::new());

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use dfnode_simulations::{Crowd, Fault, Membership, Scenario, SourceKind, When, run_with_progress};
+use dfnode_simulations::{
+    CrowdRun, Fault, FaultTrigger, Membership, Scenario, SourceKind, run_with_progress,
+};
 
 use super::progress::Line;
 use super::setting::Setting;
@@ -102,7 +104,7 @@ impl FlashCrowd {
             let mut line = Line::of(String::new());
             run_with_progress(&scenario, &mut |progress| line.show(progress))
         };
-        let crowd = Crowd { scenario, report };
+        let crowd = CrowdRun { scenario, report };
         if self.json {
             println!("{}", serde_json::to_string(&crowd.report)?);
         } else {
@@ -126,10 +128,9 @@ impl FlashCrowd {
                 share: self.crash,
             });
         }
-        faults.extend(
-            self.source_gone
-                .map(|at| Fault::SourceGone { when: When::At(at) }),
-        );
+        faults.extend(self.source_gone.map(|at| Fault::SourceGone {
+            when: FaultTrigger::At(at),
+        }));
         if self.liars > 0.0 {
             faults.push(Fault::Liars { share: self.liars });
         }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use dfnode_simulations::{Crowd, Report, check_invariants, run_with_progress};
+use dfnode_simulations::{CrowdRun, Report, check_invariants, run_with_progress};
 use serde::Serialize;
 
 use super::progress::Line;
@@ -66,7 +66,7 @@ impl Growth {
         judge(&crowds)
     }
 
-    fn crowds(&self) -> Vec<Crowd> {
+    fn crowds(&self) -> Vec<CrowdRun> {
         let mut sizes = self.nodes.clone();
         sizes.sort_unstable();
         sizes.dedup();
@@ -78,19 +78,19 @@ impl Growth {
                 eprintln!("{name} …");
                 let mut line = Line::of(format!("{name}: "));
                 let report = run_with_progress(&scenario, &mut |progress| line.show(progress));
-                crowds.push(Crowd { scenario, report });
+                crowds.push(CrowdRun { scenario, report });
             }
         }
         crowds
     }
 }
 
-fn print(crowds: &[Crowd]) {
+fn print(crowds: &[CrowdRun]) {
     println!(
         "{:>8} {:>6} {:>10} {:>8} {:>8} {:>8} {:>14} {:>8}",
         "N", "seed", "bound", "p50", "p99", "copies", "control/node", "of file"
     );
-    for Crowd { scenario, report } in crowds {
+    for CrowdRun { scenario, report } in crowds {
         println!(
             "{:>8} {:>6} {:>8.3} s {:>8.4} {:>8.4} {:>8.4} {:>12} B {:>6.3} %",
             scenario.nodes,
@@ -106,8 +106,8 @@ fn print(crowds: &[Crowd]) {
 }
 
 /// Fails if any run broke an invariant or did not finish, because its results would be meaningless.
-fn judge(crowds: &[Crowd]) -> anyhow::Result<()> {
-    for Crowd { scenario, report } in crowds {
+fn judge(crowds: &[CrowdRun]) -> anyhow::Result<()> {
+    for CrowdRun { scenario, report } in crowds {
         let (nodes, seed) = (scenario.nodes, scenario.seed);
         let problems = check_invariants(scenario, report);
         anyhow::ensure!(

@@ -30,7 +30,7 @@ pub(crate) struct JoinArgs {
 
 /// The real time that a tracker has taken.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Cost {
+struct ElapsedTime {
     total: Duration,
     /// The longest time for which the event loop could do nothing else.
     longest_turn: Duration,
@@ -41,7 +41,7 @@ struct Cost {
 struct Holder {
     tracker: LocalTracker,
     now: Now,
-    cost: Cost,
+    cost: ElapsedTime,
 }
 
 impl JoinArgs {
@@ -49,7 +49,7 @@ impl JoinArgs {
         let mut holder = Holder {
             tracker: LocalTracker::new(&Config::default(), peer(0), 1),
             now: Now::from_micros(1_000_000),
-            cost: Cost::default(),
+            cost: ElapsedTime::default(),
         };
         for number in 1..self.nodes {
             holder.tracker.handle_member(holder.now, &up(number));
@@ -88,13 +88,13 @@ impl JoinArgs {
 }
 
 impl Holder {
-    fn change(&mut self, change: &MemberChange) -> Cost {
+    fn change(&mut self, change: &MemberChange) -> ElapsedTime {
         self.turn(|tracker, now| tracker.handle_member(now, change));
         self.pass(SETTLED)
     }
 
     /// Returns the cost since the last call.
-    fn pass(&mut self, time: Duration) -> Cost {
+    fn pass(&mut self, time: Duration) -> ElapsedTime {
         let end = self.now + time;
         while let Some(at) = self.tracker.poll_timeout().filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -138,7 +138,7 @@ fn up(number: u32) -> MemberChange {
     })
 }
 
-fn show(what: &str, cost: &Cost) {
+fn show(what: &str, cost: &ElapsedTime) {
     println!(
         "{what:<18} {:>8.1} ms, at most {:.1} ms at once, {} inventories",
         cost.total.as_secs_f64() * 1e3,

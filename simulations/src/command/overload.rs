@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Mutex, mpsc};
 
-use dfnode_simulations::{Measure, Overload};
+use dfnode_simulations::{CheckedFigure, Overload};
 
 use super::{rollout, seeds};
 
@@ -52,7 +52,7 @@ struct Summary {
     failed: usize,
     aborts: BTreeMap<String, usize>,
     /// Each value, with its seed.
-    values: BTreeMap<Measure, Vec<(f64, u64)>>,
+    values: BTreeMap<CheckedFigure, Vec<(f64, u64)>>,
 }
 
 impl Summary {

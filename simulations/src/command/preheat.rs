@@ -1,6 +1,6 @@
 //! `preheat`: measures what a pull loses beside a preheat.
 
-use dfnode_simulations::{Preheat, run_preheat};
+use dfnode_simulations::{PullDuringPreheat, run_preheat};
 
 use super::size;
 
@@ -32,7 +32,7 @@ pub(crate) struct PreheatArgs {
 
 impl PreheatArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let report = run_preheat(&Preheat {
+        let report = run_preheat(&PullDuringPreheat {
             nodes: self.nodes.into(),
             files: self.files,
             file_bytes: self.file,

@@ -5,17 +5,17 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 /// On a terminal, each line overwrites the previous one.
-const ON_A_TERMINAL: Pace = Pace {
+const ON_A_TERMINAL: PrintInterval = PrintInterval {
     first: Duration::from_secs(1),
     every: Duration::from_secs(1),
 };
 /// In a log, lines accumulate, so short runs print none.
-const IN_A_LOG: Pace = Pace {
+const IN_A_LOG: PrintInterval = PrintInterval {
     first: Duration::from_secs(5),
     every: Duration::from_secs(10),
 };
 
-struct Pace {
+struct PrintInterval {
     first: Duration,
     every: Duration,
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::value_parser;
 use dfnode_simulations::{
-    Overload, Rollout, RolloutReport, Sites, Slowdown, Stop, Tally, Work, run_rollout,
+    Overload, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload, ZoneLayout,
+    run_rollout,
 };
 
 use super::size;
@@ -73,21 +74,21 @@ impl RolloutArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let (files, at_once) = (self.files.into(), self.at_once.into());
         let work = if self.layers {
-            Work::layers(files, self.size, at_once)
+            Workload::layers(files, self.size, at_once)
         } else {
-            Work::files(files, self.size / u64::from(self.files), at_once)
+            Workload::files(files, self.size / u64::from(self.files), at_once)
         };
-        let mut plan = Rollout {
+        let mut plan = RolloutParams {
             host_mbit: self.host_mbit,
             source_mbit: self.source_mbit,
-            sites: (self.zones > 1).then(|| Sites {
+            sites: (self.zones > 1).then(|| ZoneLayout {
                 up_mbit: self.upward_mbit.unwrap_or(self.trunk_mbit),
-                ..Sites::new(self.zones.into(), self.trunk_mbit, self.round_trip)
+                ..ZoneLayout::new(self.zones.into(), self.trunk_mbit, self.round_trip)
             }),
             processors: self.processors,
             first_byte: self.first_byte,
             is_linked: self.linked,
-            ..Rollout::new(self.nodes.into(), vec![work], self.seed)
+            ..RolloutParams::new(self.nodes.into(), vec![work], self.seed)
         };
         // Only a storm takes a message for each kilobyte.
         plan.message_limit += u64::from(self.nodes) * (self.size / 1000);
@@ -118,9 +119,9 @@ fn ensure_ended(run: &RolloutReport) -> anyhow::Result<()> {
         .map_or(Ok(()), |abort| anyhow::bail!("{abort}"))
 }
 
-fn print_stops(mut plan: Rollout, usual: Duration) -> anyhow::Result<()> {
+fn print_stops(mut plan: RolloutParams, usual: Duration) -> anyhow::Result<()> {
     println!("{plan}: {usual:.2?}");
-    for (name, stop) in [("killed", Stop::Killed), ("frozen", Stop::Frozen)] {
+    for (name, stop) in [("killed", StopKind::Killed), ("frozen", StopKind::Frozen)] {
         for at in [Duration::ZERO, usual / 10, usual / 2] {
             plan.stop = Some((stop, at));
             let run = run_rollout(&plan);
@@ -145,7 +146,7 @@ pub(super) fn compare(overload: &Overload) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_runs(plan: &Rollout, runs: &[(&str, &RolloutReport)]) {
+fn print_runs(plan: &RolloutParams, runs: &[(&str, &RolloutReport)]) {
     println!("{plan}");
     for (name, run) in runs {
         let (seconds, each) = (run.time.as_secs_f64(), run.messages / plan.hosts as u64);
@@ -161,7 +162,7 @@ fn print_runs(plan: &Rollout, runs: &[(&str, &RolloutReport)]) {
 }
 
 /// Prints the figures of the median host, of the 99th percentile and of the worst host.
-fn print_hosts(plan: &Rollout, run: &RolloutReport) {
+fn print_hosts(plan: &RolloutParams, run: &RolloutReport) {
     fn spread<T: Copy>(sorted: &[T], show: impl Fn(T) -> String) -> String {
         let places = [50, 99, 100].map(|percent| (sorted.len() * percent).div_ceil(100));
         let found = places

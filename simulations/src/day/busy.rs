@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::host::Host;
-use super::{Cluster, Day};
+use super::{Cluster, DayParams};
 
 /// The time in which gossip comes to rest after the cluster has formed.
 const FORMING: Duration = Duration::from_secs(30);
@@ -29,10 +29,10 @@ pub struct BusyReport {
 
 /// Lets `nodes` hosts start `per_second` downloads of different large files, for an even number of `seconds`.
 pub fn run_busy(nodes: usize, per_second: u64, seconds: u64, seed: u64) -> BusyReport {
-    let mut cluster = Cluster::new(Day {
+    let mut cluster = Cluster::new(DayParams {
         nodes,
         seed,
-        ..Day::default()
+        ..DayParams::default()
     });
     cluster.acquaint();
     cluster.run_until(FORMING, &mut |_| {});

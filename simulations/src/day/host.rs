@@ -7,7 +7,7 @@ use dfnode_gossip::{Gossip, Labels, Member, Now, PeerId};
 use dfnode_tracker::{Config, LocalTracker, Meta, Part, TaskId};
 use ed25519_dalek::SigningKey;
 
-use super::plan::Day;
+use super::plan::DayParams;
 use super::store::Store;
 use crate::signatures;
 
@@ -79,7 +79,7 @@ impl Host {
     }
 
     /// Starts the node with fresh state machines and restores the stored tasks.
-    pub(super) fn begin(&mut self, day: &Day, number: usize, now: u64, seeds: [u64; 2]) {
+    pub(super) fn begin(&mut self, day: &DayParams, number: usize, now: u64, seeds: [u64; 2]) {
         let clock = Now::from_micros(now);
         let [_, _, high, low] = u32::try_from(number).unwrap_or(0).to_be_bytes();
         let addr = SocketAddr::from((Ipv4Addr::new(10, 1, high, low), 7400));

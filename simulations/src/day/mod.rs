@@ -32,8 +32,8 @@ use dfnode_tracker::{BlockIndex, Rng, TaskId, VersionId};
 
 pub use self::busy::{BusyReport, run_busy};
 use self::host::{Host, Process};
-pub use self::plan::{Day, DayProgress, DayReport, Snapshot};
-use self::tasks::{Counters, Planned};
+pub use self::plan::{DayParams, DayProgress, DayReport, Snapshot};
+use self::tasks::{Counters, PlannedTask};
 use crate::event_queue::EventQueue;
 use crate::world::micros;
 
@@ -133,13 +133,13 @@ enum Event {
 
 /// The simulation's state.
 struct Cluster {
-    day: Day,
+    day: DayParams,
     now: u64,
     queue: EventQueue<Event>,
     rng: Rng,
     hosts: Vec<Host>,
     index: BTreeMap<PeerId, usize>,
-    tasks: Vec<Planned>,
+    tasks: Vec<PlannedTask>,
     by_id: BTreeMap<TaskId, usize>,
     transfers: BTreeMap<Transfer, u64>,
     next_number: u64,
@@ -150,7 +150,11 @@ struct Cluster {
 /// Simulates a day and periodically reports progress to `show`.
 ///
 /// `heap` returns the allocated bytes. It is called three times and does not influence the simulated nodes.
-pub fn run_day(day: &Day, heap: fn() -> usize, show: &mut dyn FnMut(&DayProgress)) -> DayReport {
+pub fn run_day(
+    day: &DayParams,
+    heap: fn() -> usize,
+    show: &mut dyn FnMut(&DayProgress),
+) -> DayReport {
     let mut cluster = Cluster::new(day.clone());
     cluster.bootstrap();
     cluster.plan_tasks(SETTLING, WARM_UP, day.nodes as u64);
@@ -165,7 +169,7 @@ pub fn run_day(day: &Day, heap: fn() -> usize, show: &mut dyn FnMut(&DayProgress
     cluster.report([start, evening, end])
 }
 
-impl Day {
+impl DayParams {
     /// Time for all state to expire: the last absent node returns, then caches expire, then gossip state does.
     fn quiet(&self) -> Duration {
         churn::LONGEST_ABSENCE + self.cache_ttl + self.remember.max(REFUSED) + MARGIN
@@ -187,7 +191,7 @@ impl Day {
 }
 
 impl Cluster {
-    fn new(day: Day) -> Self {
+    fn new(day: DayParams) -> Self {
         Self {
             now: 0,
             queue: EventQueue::default(),

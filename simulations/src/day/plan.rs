@@ -7,7 +7,7 @@ use serde::Serialize;
 
 /// Parameters of a simulated day of tasks, churn and evictions, followed by an idle period.
 #[derive(Debug, Clone)]
-pub struct Day {
+pub struct DayParams {
     /// Approximate number of live nodes.
     pub nodes: usize,
     /// How long tasks start and nodes come and go.
@@ -26,7 +26,7 @@ pub struct Day {
     pub remember: Duration,
 }
 
-impl Default for Day {
+impl Default for DayParams {
     fn default() -> Self {
         Self {
             nodes: 300,

@@ -9,7 +9,7 @@ use super::super::world::micros;
 
 /// The stored state of one task.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredTask {
     pub(super) meta: Meta,
     pub(super) have: BlockSet,
     pub(super) batches: Vec<SignedBatch>,
@@ -20,21 +20,21 @@ pub(super) struct Stored {
 /// A cache.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    tasks: BTreeMap<TaskId, Stored>,
+    tasks: BTreeMap<TaskId, StoredTask>,
 }
 
 impl Store {
-    pub(super) fn all(&self) -> impl Iterator<Item = (&TaskId, &Stored)> {
+    pub(super) fn all(&self) -> impl Iterator<Item = (&TaskId, &StoredTask)> {
         self.tasks.iter()
     }
 
-    pub(super) fn get(&self, task: &TaskId) -> Option<&Stored> {
+    pub(super) fn get(&self, task: &TaskId) -> Option<&StoredTask> {
         self.tasks.get(task)
     }
 
     /// Creates the task's entry unless it exists.
     pub(super) fn reserve(&mut self, now: u64, task: TaskId, meta: Meta) {
-        self.tasks.entry(task).or_insert(Stored {
+        self.tasks.entry(task).or_insert(StoredTask {
             meta,
             have: BlockSet::new(),
             batches: Vec::new(),

@@ -22,7 +22,7 @@ const AGAIN_WITHIN: Duration = Duration::from_mins(330);
 
 /// A task of the day.
 #[derive(Debug)]
-pub(super) struct Planned {
+pub(super) struct PlannedTask {
     pub(super) id: TaskId,
     pub(super) bytes: u64,
     pub(super) layout: Layout,
@@ -34,7 +34,7 @@ pub(super) struct Planned {
     pub(super) read_bytes: u64,
 }
 
-impl Planned {
+impl PlannedTask {
     fn new(seed: u64, number: u64, bytes: u64, crowd: u64) -> Self {
         let name = format!("day {seed}, task {number}");
         Self {
@@ -122,7 +122,7 @@ impl Cluster {
 
     fn add_task(&mut self, bytes: u64, crowd: u64) -> usize {
         let task = self.tasks.len();
-        let planned = Planned::new(self.day.seed, task as u64, bytes, crowd);
+        let planned = PlannedTask::new(self.day.seed, task as u64, bytes, crowd);
         self.by_id.insert(planned.id, task);
         self.tasks.push(planned);
         task

@@ -16,7 +16,7 @@ impl Cluster {
         block: BlockIndex,
     ) {
         let now = self.now;
-        let holds = |stored: &super::store::Stored| {
+        let holds = |stored: &super::store::StoredTask| {
             stored.have.contains(block) && stored.meta.version == version
         };
         if !self.hosts[from].store.get(&task).is_some_and(holds) {

@@ -8,7 +8,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::canvas::{self, Canvas, Drawn, SIZE};
 use super::chart::{self, FAINT, Frame, INK};
-use super::{Crowd, PlotError, labels, shades};
+use super::{CrowdRun, PlotError, labels, shades};
 use crate::report::Sample;
 
 const NAME: &str = "blocks";
@@ -17,7 +17,7 @@ const MOST_ROWS: usize = 200;
 /// Width reserved for the colour scale.
 const SCALE: u32 = 230;
 
-pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
+pub(super) fn draw(crowd: &CrowdRun, dir: &Path) -> Result<(), PlotError> {
     let (report, scenario) = (&crowd.report, &crowd.scenario);
     let samples = &report.samples;
     let blocks = samples.first().map_or(0, |sample| sample.holders.len());

@@ -6,13 +6,13 @@ use plotters::element::Text;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::chart::{self, BLUE, FAINT, Frame, INK, RIGHT};
-use super::{Crowd, PlotError, canvas, labels};
+use super::{CrowdRun, PlotError, canvas, labels};
 
 const NAME: &str = "finish";
 /// The top of the y axis in percent, with space for labels above the curve.
 const TOP: f64 = 108.0;
 
-pub(super) fn draw(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
+pub(super) fn draw(crowd: &CrowdRun, dir: &Path) -> Result<(), PlotError> {
     let (times, hosts) = crowd.report.times();
     if times.is_empty() {
         return Err(PlotError::Nothing { picture: NAME });

@@ -9,7 +9,7 @@ use plotters::element::Text;
 use plotters::style::RGBColor;
 
 use super::chart::{self, BLUE, FAINT, Frame, ORANGE, RIGHT};
-use super::{Crowd, PlotError, canvas, labels};
+use super::{CrowdRun, PlotError, canvas, labels};
 
 /// One metric across many runs.
 struct Series {
@@ -25,8 +25,8 @@ impl Series {
     fn of(
         name: &'static str,
         color: RGBColor,
-        crowds: &[Crowd],
-        figure: fn(&Crowd) -> f64,
+        crowds: &[CrowdRun],
+        figure: fn(&CrowdRun) -> f64,
     ) -> Self {
         let mut by_size: BTreeMap<usize, Vec<f64>> = BTreeMap::new();
         for crowd in crowds {
@@ -67,7 +67,7 @@ struct Picture<'a> {
 }
 
 impl Picture<'_> {
-    fn draw(self, crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
+    fn draw(self, crowds: &[CrowdRun], dir: &Path) -> Result<(), PlotError> {
         let mut sizes: Vec<usize> = crowds.iter().map(|crowd| crowd.scenario.nodes).collect();
         sizes.sort_unstable();
         sizes.dedup();
@@ -118,17 +118,17 @@ fn hosts(number: f64) -> String {
     labels::count(number)
 }
 
-pub(super) fn draw(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
+pub(super) fn draw(crowds: &[CrowdRun], dir: &Path) -> Result<(), PlotError> {
     time(crowds, dir)?;
     copies(crowds, dir)?;
     control(crowds, dir)
 }
 
-fn greatest(crowds: &[Crowd], figure: fn(&Crowd) -> f64) -> f64 {
+fn greatest(crowds: &[CrowdRun], figure: fn(&CrowdRun) -> f64) -> f64 {
     crowds.iter().map(figure).fold(0.0, f64::max)
 }
 
-fn time(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
+fn time(crowds: &[CrowdRun], dir: &Path) -> Result<(), PlotError> {
     let top = greatest(crowds, |crowd| crowd.report.p99);
     Picture {
         name: "time",
@@ -145,7 +145,7 @@ fn time(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
     .draw(crowds, dir)
 }
 
-fn copies(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
+fn copies(crowds: &[CrowdRun], dir: &Path) -> Result<(), PlotError> {
     let top = greatest(crowds, |crowd| crowd.report.copies);
     Picture {
         name: "copies",
@@ -161,9 +161,9 @@ fn copies(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
     .draw(crowds, dir)
 }
 
-fn control(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
+fn control(crowds: &[CrowdRun], dir: &Path) -> Result<(), PlotError> {
     #[expect(clippy::cast_precision_loss, reason = "bytes far below 2^53")]
-    const fn megabytes(crowd: &Crowd) -> f64 {
+    const fn megabytes(crowd: &CrowdRun) -> f64 {
         crowd.report.control_bytes_per_node as f64 / 1e6
     }
     Picture {

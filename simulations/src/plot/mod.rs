@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use plotters::drawing::DrawingAreaErrorKind;
 
-use crate::report::Crowd;
+use crate::report::CrowdRun;
 
 /// A plot could not be made. Plots written earlier are complete and are kept.
 #[derive(Debug, thiserror::Error)]
@@ -48,7 +48,7 @@ pub enum PlotError {
 /// # Errors
 ///
 /// If there is nothing to draw, or `dir` cannot be written.
-pub fn plot_crowd(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
+pub fn plot_crowd(crowd: &CrowdRun, dir: &Path) -> Result<(), PlotError> {
     finish::draw(crowd, dir)?;
     blocks::draw(crowd, dir)
 }
@@ -60,7 +60,7 @@ pub fn plot_crowd(crowd: &Crowd, dir: &Path) -> Result<(), PlotError> {
 /// # Errors
 ///
 /// If there is nothing to draw, or `dir` cannot be written.
-pub fn plot_growth(crowds: &[Crowd], dir: &Path) -> Result<(), PlotError> {
+pub fn plot_growth(crowds: &[CrowdRun], dir: &Path) -> Result<(), PlotError> {
     growth::draw(crowds, dir)?;
     // On a tie, use the first.
     let greatest = crowds.iter().rev().max_by_key(|crowd| crowd.scenario.nodes);

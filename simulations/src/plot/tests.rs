@@ -1,10 +1,10 @@
 use std::path::Path;
 
-use super::{Crowd, PlotError, plot_crowd, plot_growth};
+use super::{CrowdRun, PlotError, plot_crowd, plot_growth};
 use crate::scenario::Scenario;
 use crate::world::run;
 
-fn small(nodes: usize, samples: bool) -> Crowd {
+fn small(nodes: usize, samples: bool) -> CrowdRun {
     let scenario = Scenario {
         nodes,
         file_bytes: 4_000_000,
@@ -12,7 +12,7 @@ fn small(nodes: usize, samples: bool) -> Crowd {
         ..Scenario::default()
     };
     let report = run(&scenario);
-    Crowd { scenario, report }
+    CrowdRun { scenario, report }
 }
 
 fn assert_pictures(dir: &Path, names: &[&str]) {

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Config, Gossip, Labels, Member, Now, Output, PeerId};
-use dfnode_record::{Draft, Entry, Hint, Page, Pull, Record, SecretKey, Signer as _, Spreader};
+use dfnode_record::{
+    Entry, PullReply, PullRequest, Record, RecordHash, SecretKey, Signer as _, Spreader,
+    UnsignedEntry,
+};
 
 use crate::event_queue::EventQueue;
 
@@ -39,9 +42,9 @@ enum Event {
     Roster,
     Datagram(usize, Bytes),
     Sync(usize),
-    Hint(usize, Hint),
-    Pull(usize, Pull),
-    Page(usize, Option<Page>),
+    Hint(usize, RecordHash),
+    Pull(usize, PullRequest),
+    Page(usize, Option<PullReply>),
 }
 
 pub(super) struct World {
@@ -59,11 +62,11 @@ fn entry(key: String, number: u64) -> Arc<Entry> {
     let value = Some(format!(
         r#"{{"rule":"https://files.example/{key}","reason":""}}"#
     ));
-    Draft {
+    UnsignedEntry {
         key,
         number,
         value,
-        ..Draft::default()
+        ..UnsignedEntry::default()
     }
     .sign(&ADMIN)
 }

@@ -8,7 +8,7 @@ use dfnode_tracker::{
     SourceHead, TaskId, Tracker as _, Validators,
 };
 
-use super::{Input, Rollout, World, numbered_id};
+use super::{Input, RolloutParams, World, numbered_id};
 use crate::world::micros;
 
 pub(super) struct File {
@@ -25,7 +25,7 @@ pub(super) fn content(length: u64) -> Vec<u8> {
 }
 
 impl File {
-    pub(super) fn all(plan: &Rollout, rng: &mut Rng) -> Vec<Self> {
+    pub(super) fn all(plan: &RolloutParams, rng: &mut Rng) -> Vec<Self> {
         let mut files = Vec::new();
         for (number, work) in plan.works.iter().enumerate() {
             for &length in &work.lengths {
@@ -74,7 +74,7 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn all(plan: &Rollout) -> Vec<Self> {
+    pub(super) fn all(plan: &RolloutParams) -> Vec<Self> {
         let mut end = 0;
         let counts = plan.works.iter().map(|work| work.lengths.len());
         let callers = counts.map(|missing| {

@@ -4,7 +4,7 @@ use dfnode_gossip::PeerId;
 
 use super::network::Payload;
 use super::processor::cost;
-use super::{Event, Input, Stop, World, host_of};
+use super::{Event, Input, StopKind, World, host_of};
 
 /// Without an answer, the host counts as down after this long.
 const LATE_MICROS: u64 = 200_000;
@@ -43,7 +43,7 @@ impl World<'_> {
     }
 
     pub(super) fn answer_check(&mut self, check: Check) {
-        let is_accepted = self.hosts[check.to].stop != Some(Stop::Killed);
+        let is_accepted = self.hosts[check.to].stop != Some(StopKind::Killed);
         self.transmit(
             check.to,
             check.from,

@@ -11,7 +11,7 @@ use dfnode_tracker::{
 
 use super::network::Payload;
 use super::processor::cost;
-use super::{Abort, Input, World, host_of};
+use super::{AbortReason, Input, World, host_of};
 
 /// A longer message waits for a link.
 const MAX_PACKET_BYTES: u64 = 1100;
@@ -135,7 +135,7 @@ impl World<'_> {
         tally.bytes += bytes;
         self.report.messages += 1;
         if self.report.messages > self.plan.message_limit {
-            self.report.abort = Some(Abort::Storm);
+            self.report.abort = Some(AbortReason::Storm);
         }
         self.spend(from, cost::MESSAGE);
         if self.hosts[from].links.contains_key(&to) {

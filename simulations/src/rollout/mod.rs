@@ -8,7 +8,7 @@
 //! real one runs in bursts.
 //!
 //! A link's queue holds a fixed number of bytes, so it takes longer on a slow link. Messages and host checks wait there
-//! behind blocks, and full queues drop packets. So does the trunk of a [zone](Sites).
+//! behind blocks, and full queues drop packets. So does the trunk of a [zone](ZoneLayout).
 
 mod callers;
 mod host_checks;
@@ -36,14 +36,16 @@ use self::machines::Input;
 use self::mesh::{Dial, Link};
 use self::network::Frame;
 use self::plan::WorkReport;
-pub use self::plan::{Abort, Rollout, RolloutReport, Slowdown, Stop, Tally, Work};
-use self::ports::{Port, Speed};
+pub use self::plan::{
+    AbortReason, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload,
+};
+use self::ports::{Port, SlowPeriod};
 use self::processor::Processor;
 use self::source::{Read, ReadKey};
 use self::streams::{Ack, Stream};
 use self::transfers::UploadKey;
-pub use self::zones::Sites;
 use self::zones::Trunk;
+pub use self::zones::ZoneLayout;
 use crate::event_queue::EventQueue;
 use crate::world::micros;
 
@@ -68,14 +70,14 @@ enum Event {
     ReadsOn(ReadKey),
     CheckIsLate(Check),
     CheckRepeats(Check),
-    Stops(usize, Stop),
+    Stops(usize, StopKind),
 }
 
 struct Host {
     peer: PeerId,
     tracker: LocalTracker,
     processor: Processor,
-    stop: Option<Stop>,
+    stop: Option<StopKind>,
     links: BTreeMap<usize, Link>,
     dials: BTreeMap<usize, Dial>,
     /// When each running upload began.
@@ -88,7 +90,7 @@ struct Host {
 }
 
 struct World<'a> {
-    plan: &'a Rollout,
+    plan: &'a RolloutParams,
     now: u64,
     rng: Rng,
     queue: EventQueue<Event>,
@@ -111,7 +113,7 @@ struct World<'a> {
 /// # Panics
 ///
 /// If a file cannot be split into blocks, or a rate or a factor is zero.
-pub fn run_rollout(plan: &Rollout) -> RolloutReport {
+pub fn run_rollout(plan: &RolloutParams) -> RolloutReport {
     let mut world = World::new(plan);
     world.form_cluster();
     world.plan_stop();
@@ -123,7 +125,7 @@ pub fn run_rollout(plan: &Rollout) -> RolloutReport {
                 world.now = time;
                 world.dispatch(event);
             }
-            Some(_) | None => world.report.abort = Some(Abort::Stuck),
+            Some(_) | None => world.report.abort = Some(AbortReason::Stuck),
         }
     }
     let read = world.report.reads.values().map(|reads| reads.bytes).sum();
@@ -161,7 +163,7 @@ const fn file_of(task: &TaskId) -> usize {
 }
 
 impl<'a> World<'a> {
-    fn new(plan: &'a Rollout) -> Self {
+    fn new(plan: &'a RolloutParams) -> Self {
         let mut rng = Rng::new(plan.seed);
         // Nobody lies here, so a signature only costs simulated time.
         let config = |host| Config {
@@ -171,7 +173,7 @@ impl<'a> World<'a> {
         };
         let speed = |host, factor: fn(&Slowdown) -> u32| {
             let slowdown = plan.slowdown.as_ref().filter(|it| host < it.hosts);
-            slowdown.map_or(Speed::USUAL, |it| Speed {
+            slowdown.map_or(SlowPeriod::USUAL, |it| SlowPeriod {
                 factor: factor(it).into(),
                 during: micros(it.from)..it.until.map_or(u64::MAX, micros),
             })
@@ -193,7 +195,7 @@ impl<'a> World<'a> {
         };
         let ports: Vec<Port> = (0..plan.hosts)
             .map(|host| Port::new(plan.host_mbit, speed(host, |it| it.links)))
-            .chain([Port::new(plan.source_mbit, Speed::USUAL)])
+            .chain([Port::new(plan.source_mbit, SlowPeriod::USUAL)])
             .collect();
         Self {
             plan,
@@ -204,7 +206,7 @@ impl<'a> World<'a> {
             rng,
             uplinks: ports.clone(),
             downlinks: ports,
-            trunks: plan.sites.iter().flat_map(Sites::trunks).collect(),
+            trunks: plan.sites.iter().flat_map(ZoneLayout::trunks).collect(),
             streams: Vec::new(),
             reads: BTreeMap::new(),
             checks: BTreeSet::new(),
@@ -252,7 +254,7 @@ impl<'a> World<'a> {
         }
     }
 
-    fn stop(&mut self, stopped: usize, stop: Stop) {
+    fn stop(&mut self, stopped: usize, stop: StopKind) {
         self.hosts[stopped].stop = Some(stop);
         self.awaited.retain(|(host, _)| *host != stopped);
         for host in 0..self.plan.hosts {
@@ -301,6 +303,6 @@ impl<'a> World<'a> {
     }
 
     fn fail(&mut self, what: String) {
-        self.report.abort = Some(Abort::Failed(what));
+        self.report.abort = Some(AbortReason::Failed(what));
     }
 }

@@ -3,7 +3,7 @@
 use dfnode_tracker::Rng;
 
 use super::streams::Segment;
-use super::zones::Crossing;
+use super::zones::TrunkPath;
 use super::{Check, Event, Input, Port, ReadKey, World};
 
 /// One-way latency.
@@ -33,7 +33,7 @@ pub(super) struct Frame {
     /// The time that it has spent in queues and between zones.
     waited: u64,
     /// What it has yet to cross.
-    crossing: Crossing,
+    crossing: TrunkPath,
     payload: Payload,
 }
 

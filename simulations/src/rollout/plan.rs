@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use dfnode_gossip::Zone;
 
-use super::{Sites, ratio};
+use super::{ZoneLayout, ratio};
 
 /// All hosts download the same files.
 #[derive(Debug, Clone)]
-pub struct Rollout {
+pub struct RolloutParams {
     /// Number of hosts.
     pub hosts: usize,
     /// The rate of each host's link, in both directions.
@@ -19,7 +19,7 @@ pub struct Rollout {
     /// The rate of the source's link.
     pub source_mbit: u64,
     /// The zones, if there are several.
-    pub sites: Option<Sites>,
+    pub sites: Option<ZoneLayout>,
     /// The processors of each host.
     pub processors: u64,
     /// The source's time to first byte.
@@ -29,11 +29,11 @@ pub struct Rollout {
     /// Without queues, a message takes only the latency, and the blocks of a lane share it equally.
     pub has_queues: bool,
     /// The callers that each host has.
-    pub works: Vec<Work>,
+    pub works: Vec<Workload>,
     /// The processors and links that are slower than usual.
     pub slowdown: Option<Slowdown>,
     /// How and when the coordinator of the first file stops for good. Its own downloads do not count.
-    pub stop: Option<(Stop, Duration)>,
+    pub stop: Option<(StopKind, Duration)>,
     /// A run that takes longer is stuck.
     pub time_limit: Duration,
     /// A run with more messages is a storm.
@@ -42,9 +42,9 @@ pub struct Rollout {
     pub seed: u64,
 }
 
-impl Rollout {
+impl RolloutParams {
     /// A rollout without faults, on links of 100 Mbit/s.
-    pub const fn new(hosts: usize, works: Vec<Work>, seed: u64) -> Self {
+    pub const fn new(hosts: usize, works: Vec<Workload>, seed: u64) -> Self {
         Self {
             hosts,
             host_mbit: 100,
@@ -64,10 +64,10 @@ impl Rollout {
     }
 }
 
-impl Rollout {
+impl RolloutParams {
     /// The bytes of all files.
     pub fn bytes(&self) -> u64 {
-        self.works.iter().map(Work::bytes).sum()
+        self.works.iter().map(Workload::bytes).sum()
     }
 
     /// The time that the slowest of a host's link, its trunk and the source's link needs for all files. No host can end
@@ -88,7 +88,7 @@ impl Rollout {
     }
 }
 
-impl fmt::Display for Rollout {
+impl fmt::Display for RolloutParams {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let linked = if self.is_linked { " linked" } else { "" };
         write!(f, "{}{linked} hosts", self.hosts)?;
@@ -127,7 +127,7 @@ impl fmt::Display for Rollout {
 /// The files that one caller downloads, in order.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
-pub struct Work {
+pub struct Workload {
     pub(crate) lengths: Vec<u64>,
     pub(crate) at_once: usize,
     /// The first host begins at the start of this range, and the others at random times within it.
@@ -142,7 +142,7 @@ pub struct Work {
     pub(crate) turns: Vec<(usize, Duration)>,
 }
 
-impl Work {
+impl Workload {
     /// Files of `length` bytes each, named by their URLs.
     pub fn files(count: usize, length: u64, at_once: usize) -> Self {
         Self {
@@ -198,7 +198,7 @@ pub struct Slowdown {
 
 /// How a process stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stop {
+pub enum StopKind {
     /// Its kernel refuses connections.
     Killed,
     /// Its kernel still accepts connections.
@@ -207,7 +207,7 @@ pub enum Stop {
 
 /// Why a rollout ended before every host had its files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Abort {
+pub enum AbortReason {
     /// It reached its time limit, or nothing was left to happen.
     Stuck,
     /// It reached its limit on messages.
@@ -216,7 +216,7 @@ pub enum Abort {
     Failed(String),
 }
 
-impl fmt::Display for Abort {
+impl fmt::Display for AbortReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Stuck => "some downloads never end",
@@ -235,7 +235,7 @@ pub struct Tally {
     pub bytes: u64,
 }
 
-/// The results of a [`Rollout`]. Counts are sums over all hosts.
+/// The results of a [`RolloutParams`]. Counts are sums over all hosts.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct RolloutReport {
     /// When the run ended.
@@ -257,7 +257,7 @@ pub struct RolloutReport {
     /// The bytes that have entered each zone, with headers and handshakes.
     pub into_zones: Vec<u64>,
     /// Why the run ended early, if it did.
-    pub abort: Option<Abort>,
+    pub abort: Option<AbortReason>,
     pub(crate) works: Vec<WorkReport>,
 }
 

@@ -8,12 +8,12 @@ const QUEUE_MICROS: u64 = 30_000;
 
 /// A processor or link is `factor` times slower `during` a time.
 #[derive(Debug, Clone)]
-pub(super) struct Speed {
+pub(super) struct SlowPeriod {
     pub(super) factor: u64,
     pub(super) during: Range<u64>,
 }
 
-impl Speed {
+impl SlowPeriod {
     pub(super) const USUAL: Self = Self {
         factor: 1,
         during: 0..0,
@@ -35,7 +35,7 @@ impl Speed {
 #[derive(Debug, Clone)]
 pub(super) struct Port {
     mbit: u64,
-    speed: Speed,
+    speed: SlowPeriod,
     /// When everything has been sent.
     idle_at: u64,
     /// When the messages would have been sent if there were no blocks.
@@ -45,7 +45,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    pub(super) const fn new(mbit: u64, speed: Speed) -> Self {
+    pub(super) const fn new(mbit: u64, speed: SlowPeriod) -> Self {
         Self {
             mbit,
             speed,
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn only_work_within_a_slowdown_takes_longer() {
         let (factor, during) = (10, 100..200);
-        let speed = Speed { factor, during };
+        let speed = SlowPeriod { factor, during };
         let ends = [(0, 50), (95, 10), (90, 30), (300, 5)].map(|(at, work)| speed.end(at, work));
         assert_eq!(ends, [50, 150, 210, 305]);
     }
@@ -112,7 +112,7 @@ mod tests {
     fn a_message_waits_for_one_full_queue() {
         for factor in [1, 30] {
             let during = 0..u64::MAX;
-            let mut port = Port::new(8, Speed { factor, during });
+            let mut port = Port::new(8, SlowPeriod { factor, during });
             port.send_segment(0, 10 * QUEUE_BYTES);
             assert!(port.is_full(0) && !port.is_full_of_messages(0));
             let usual = QUEUE_BYTES + QUEUE_MICROS + 100;

@@ -11,7 +11,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{Message, WHOLE_FILE};
 
 use super::mesh::{Handshake, PeerMessage};
-use super::{Event, Input, Speed, World};
+use super::{Event, Input, SlowPeriod, World};
 
 /// Processor times in µs. They include the kernel's and the caller's part.
 pub(super) mod cost {
@@ -43,7 +43,7 @@ const BATCH: usize = 64;
 const MIN_SLEEP_MICROS: u64 = 1000;
 
 pub(super) struct Processor {
-    speed: Speed,
+    speed: SlowPeriod,
     /// The inputs from peers, and those from callers and background tasks. The two queues take turns.
     arrivals: VecDeque<Input>,
     reports: VecDeque<Input>,
@@ -59,7 +59,7 @@ pub(super) struct Processor {
 }
 
 impl Processor {
-    pub(super) const fn new(speed: Speed) -> Self {
+    pub(super) const fn new(speed: SlowPeriod) -> Self {
         Self {
             speed,
             arrivals: VecDeque::new(),

@@ -5,12 +5,12 @@ use std::time::Duration;
 use dfnode_gossip::Zone;
 
 use super::World;
-use super::ports::{Port, Speed};
+use super::ports::{Port, SlowPeriod};
 use crate::world::micros;
 
 /// The hosts are dealt out to zones in turn. A trunk joins each zone to the others and to the source.
 #[derive(Debug, Clone, Copy)]
-pub struct Sites {
+pub struct ZoneLayout {
     /// The number of zones.
     pub count: usize,
     /// The rate of each trunk into its zone.
@@ -23,7 +23,7 @@ pub struct Sites {
     pub source_round_trip: Option<Duration>,
 }
 
-impl Sites {
+impl ZoneLayout {
     /// Equal trunks, with the source as far away as the other zones.
     pub const fn new(count: usize, mbit: u64, round_trip: Duration) -> Self {
         Self {
@@ -37,8 +37,8 @@ impl Sites {
 
     pub(super) fn trunks(&self) -> Vec<Trunk> {
         let trunk = Trunk {
-            down: Port::new(self.down_mbit, Speed::USUAL),
-            up: Port::new(self.up_mbit, Speed::USUAL),
+            down: Port::new(self.down_mbit, SlowPeriod::USUAL),
+            up: Port::new(self.up_mbit, SlowPeriod::USUAL),
         };
         vec![trunk; self.count]
     }
@@ -56,7 +56,7 @@ pub(super) struct Trunk {
 
 /// The part of a frame's way that lies between zones. An end without a zone is the source.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Crossing {
+pub(super) struct TrunkPath {
     pub(super) out_of: Option<usize>,
     pub(super) into: Option<usize>,
     /// One way, in µs.
@@ -64,9 +64,9 @@ pub(super) struct Crossing {
 }
 
 impl World<'_> {
-    pub(super) fn crossing(&self, from: usize, to: usize) -> Crossing {
+    pub(super) fn crossing(&self, from: usize, to: usize) -> TrunkPath {
         let Some(sites) = &self.plan.sites else {
-            return Crossing::default();
+            return TrunkPath::default();
         };
         let zone_of = |host| {
             if host < self.plan.hosts {
@@ -77,12 +77,12 @@ impl World<'_> {
         };
         let (out_of, into) = (zone_of(from), zone_of(to));
         if out_of == into {
-            return Crossing::default();
+            return TrunkPath::default();
         }
         let to_source = sites
             .source_round_trip
             .filter(|_| out_of.and(into).is_none());
-        Crossing {
+        TrunkPath {
             out_of,
             into,
             latency: micros(to_source.unwrap_or(sites.round_trip)) / 2,

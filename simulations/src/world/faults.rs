@@ -7,7 +7,7 @@ use dfnode_tracker::{BlockIndex, MemberChange, SourceFailure};
 use super::transfers::Transfer;
 use super::{Event, Payload, World, micros};
 use crate::links::FlowId;
-use crate::scenario::{Fault, When};
+use crate::scenario::{Fault, FaultTrigger};
 
 /// QUIC's idle timeout.
 pub(super) const LINK_IDLE: Duration = Duration::from_secs(10);
@@ -25,7 +25,9 @@ impl World {
                 Fault::CoordinatorDies { at } => self.after_start(at, Event::CoordinatorDies),
                 Fault::ReaderDies { at } => self.after_start(at, Event::ReaderDies),
                 Fault::ReaderCutOff { at } => self.after_start(at, Event::ReaderCutOff),
-                Fault::SourceGone { when: When::At(at) } => {
+                Fault::SourceGone {
+                    when: FaultTrigger::At(at),
+                } => {
                     self.after_start(at, Event::SourceGone);
                 }
                 Fault::SourceGone { when } => self.source_gone_when = Some(when),
@@ -70,9 +72,9 @@ impl World {
         }
         let blocks = self.layout.blocks().unwrap_or(0);
         let due = match self.source_gone_when {
-            Some(When::Read) => self.on_one == blocks,
-            Some(When::OnTwo) => self.on_two == blocks,
-            Some(When::At(_)) | None => false,
+            Some(FaultTrigger::Read) => self.on_one == blocks,
+            Some(FaultTrigger::OnTwo) => self.on_two == blocks,
+            Some(FaultTrigger::At(_)) | None => false,
         };
         if due {
             self.source_gone_when = None;

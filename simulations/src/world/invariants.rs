@@ -3,7 +3,7 @@
 use dfnode_tracker::{BlockIndex, Verdict};
 
 use super::World;
-use crate::node::{Bytes, End, SimNode};
+use crate::node::{DownloadEnd, ModelBytes, SimNode};
 
 /// Maximum violations per report. The first ones are the most useful.
 const MAX_VIOLATIONS: usize = 20;
@@ -22,7 +22,7 @@ impl World {
         node: usize,
         verdict: Verdict,
         block: BlockIndex,
-        bytes: Bytes,
+        bytes: ModelBytes,
     ) {
         let Verdict::Good(version) = verdict else {
             return;
@@ -72,11 +72,11 @@ impl World {
     }
 
     /// Records the result of a node's download. The first result wins.
-    pub(super) fn ends(&mut self, node: usize, end: End) {
+    pub(super) fn ends(&mut self, node: usize, end: DownloadEnd) {
         self.note(
             match end {
-                End::Complete { .. } => "done",
-                End::Failed { .. } => "fail",
+                DownloadEnd::Complete { .. } => "done",
+                DownloadEnd::Failed { .. } => "fail",
             },
             node,
             0,

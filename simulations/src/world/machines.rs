@@ -7,7 +7,7 @@ use dfnode_tracker::{BlameReason, DownloadRequest, Output, TaskEvent, Tracker as
 use ed25519_dalek::Signer as _;
 
 use super::{Event, World};
-use crate::node::End;
+use crate::node::DownloadEnd;
 
 impl World {
     pub(super) fn drain(&mut self, index: usize) {
@@ -96,11 +96,11 @@ impl World {
             }
             TaskEvent::Complete => {
                 self.completes(index);
-                self.ends(index, End::Complete { at: self.now });
+                self.ends(index, DownloadEnd::Complete { at: self.now });
             }
             TaskEvent::Failed(failure) => {
                 let why = failure.to_string();
-                self.ends(index, End::Failed { at: self.now, why });
+                self.ends(index, DownloadEnd::Failed { at: self.now, why });
             }
         }
     }

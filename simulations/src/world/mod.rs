@@ -31,7 +31,7 @@ use crate::event_queue::EventQueue;
 use crate::links::{self, FlowId, Links};
 use crate::node::SimNode;
 use crate::report::{Report, Traffic};
-use crate::scenario::{Scenario, When};
+use crate::scenario::{FaultTrigger, Scenario};
 
 /// How long the run continues after the last download ends, so that pending work can finish.
 const DRAIN_TIME: Duration = Duration::from_secs(3);
@@ -136,7 +136,7 @@ struct World {
     /// How often the source's content changed.
     revision: u64,
     revisions: BTreeMap<VersionId, u64>,
-    source_gone_when: Option<When>,
+    source_gone_when: Option<FaultTrigger>,
     /// The nodes on the far side of a split or partition.
     far_side: BTreeSet<usize>,
     /// Whether the partition is active.
@@ -325,9 +325,9 @@ impl World {
             Event::LinkBroke { node, peer } => self.link_broke(node, peer),
             Event::FirstByte { node, lease } => self.first_byte(node, lease),
             Event::FlowEnds { flow } => match self.links.look(self.now, flow) {
-                links::Due::Done => self.flow_ends(flow),
-                links::Due::Later(end) => self.at(end, Event::FlowEnds { flow }),
-                links::Due::Stale => {}
+                links::CompletionCheck::Done => self.flow_ends(flow),
+                links::CompletionCheck::Later(end) => self.at(end, Event::FlowEnds { flow }),
+                links::CompletionCheck::Stale => {}
             },
             Event::WindowOpen(transfer) => self.start_block(*transfer),
             Event::BlockArrives(transfer) => self.block_arrives(*transfer),

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::World;
-use crate::node::End;
+use crate::node::DownloadEnd;
 
 /// The progress of a run.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -30,7 +30,7 @@ impl fmt::Display for Progress {
 
 impl World {
     pub(super) fn progress(&self) -> Progress {
-        let has_all = |end: &Option<End>| matches!(end, Some(End::Complete { .. }));
+        let has_all = |end: &Option<DownloadEnd>| matches!(end, Some(DownloadEnd::Complete { .. }));
         Progress {
             virtual_s: Duration::from_micros(self.now.saturating_sub(self.first_start))
                 .as_secs_f64(),

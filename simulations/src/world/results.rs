@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::World;
 use super::sampling::Sampler;
-use crate::node::{End, SimNode};
+use crate::node::{DownloadEnd, SimNode};
 use crate::report::{Outcome, Report};
 
 fn outcome(node: &SimNode) -> Outcome {
     let (done, failed) = match &node.end {
-        Some(End::Complete { at }) => (Some(*at), None),
-        Some(End::Failed { why, .. }) => (None, Some(why.clone())),
+        Some(DownloadEnd::Complete { at }) => (Some(*at), None),
+        Some(DownloadEnd::Failed { why, .. }) => (None, Some(why.clone())),
         None => (None, None),
     };
     Outcome {
@@ -29,7 +29,7 @@ impl World {
         let outcomes: Vec<Outcome> = self.nodes.iter().map(outcome).collect();
         let honest = || outcomes.iter().filter(|one| !one.died && !one.liar);
         let ended = self.nodes.iter().filter_map(|node| match node.end {
-            Some(End::Complete { at } | End::Failed { at, .. }) => Some(at),
+            Some(DownloadEnd::Complete { at } | DownloadEnd::Failed { at, .. }) => Some(at),
             None => None,
         });
         let last_end = ended.max().unwrap_or(self.now);

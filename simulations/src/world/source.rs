@@ -5,7 +5,7 @@ use dfnode_tracker::{
 };
 
 use super::{Event, Payload, World, log};
-use crate::node::{Bytes, SourceRead};
+use crate::node::{ModelBytes, SourceRead};
 
 impl World {
     fn head(&self) -> SourceHead {
@@ -130,7 +130,7 @@ impl World {
         let wanted = read.next >= read.from;
         read.next += 1;
         read.flow = None;
-        let bytes = Bytes {
+        let bytes = ModelBytes {
             revision: read.revision,
             genuine: true,
         };

@@ -5,7 +5,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, PieceReport, Tracker as _, Version
 
 use super::{Event, Payload, World};
 use crate::links::FlowId;
-use crate::node::{Bytes, SimNode};
+use crate::node::{ModelBytes, SimNode};
 
 /// A block on its way between two nodes.
 #[derive(Debug, Clone, Copy)]
@@ -14,7 +14,7 @@ pub(super) struct Transfer {
     pub(super) to: usize,
     pub(super) block: BlockIndex,
     version: VersionId,
-    bytes: Bytes,
+    bytes: ModelBytes,
 }
 
 impl World {
@@ -66,7 +66,7 @@ impl World {
     }
 
     /// The digest of a simulated block. It differs for corrupted blocks and between revisions.
-    pub(super) fn digest(block: BlockIndex, bytes: Bytes) -> BlockDigest {
+    pub(super) fn digest(block: BlockIndex, bytes: ModelBytes) -> BlockDigest {
         let mut content = block.0.to_le_bytes().to_vec();
         content.extend_from_slice(&bytes.revision.to_le_bytes());
         content.push(u8::from(bytes.genuine));

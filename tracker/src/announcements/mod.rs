@@ -53,7 +53,7 @@ pub(crate) struct Announcement {
 
 /// An announced file.
 #[derive(Debug, Default)]
-struct File {
+struct AnnouncedFile {
     priority: u64,
     /// The kinds of its standing events.
     kinds: Vec<EventKind>,
@@ -64,7 +64,7 @@ struct File {
 /// The files that this node announces, or is about to.
 #[derive(Debug, Default)]
 pub(crate) struct Announcements {
-    files: BTreeMap<TaskId, File>,
+    files: BTreeMap<TaskId, AnnouncedFile>,
     by_priority: BTreeSet<(u64, TaskId)>,
     /// The tasks that have news, and when each may tell them. There are at most `MAX_ANNOUNCED`.
     waiting: BTreeMap<TaskId, Now>,
@@ -200,7 +200,7 @@ impl Announcements {
         out: &mut VecDeque<Output>,
         task: TaskId,
         bytes: u64,
-    ) -> Option<&mut File> {
+    ) -> Option<&mut AnnouncedFile> {
         if !self.files.contains_key(&task) {
             let doublings = u64::from(bytes.max(1).ilog2());
             let priority = doublings * SECONDS_PER_DOUBLING + now.as_micros() / 1_000_000;

@@ -20,7 +20,7 @@ use std::cmp::Reverse;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::Coordinators;
+use super::CoordinatorTables;
 use super::failover::ASKED_HOLDERS;
 use super::table::Table;
 use crate::file::ids::TaskId;
@@ -35,7 +35,7 @@ pub(crate) const MAX_TABLE_BYTES: usize = 256 << 20;
 /// How many of the oldest tables, and how many others, a full node examines. This bounds the cost of a registration.
 const EVICTION_CANDIDATES: usize = 64;
 
-impl Coordinators {
+impl CoordinatorTables {
     fn is_full_for(&self, task: &TaskId) -> bool {
         self.bytes() >= MAX_TABLE_BYTES
             || self.tables.len() >= MAX_TABLES && !self.tables.contains(task)

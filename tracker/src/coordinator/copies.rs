@@ -6,7 +6,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::leases::{Leases, MAX_INHERITED, OpenLease};
 use crate::file::blocks::BlockSet;
-use crate::file::version_rule::{Knowledge, validated_at};
+use crate::file::version_rule::{SourceKnowledge, validated_at};
 use crate::protocol::block_set_encoding::Holds;
 use crate::protocol::message::{Extent, Lease, TableCopy};
 
@@ -74,7 +74,7 @@ impl Leases {
         };
         // The copy may have been on its way for long, so its age proves nothing.
         if self.version() != Some(meta.version) {
-            self.knowledge = Knowledge::default();
+            self.knowledge = SourceKnowledge::default();
         }
         self.unread = copy.unread.unpack(None).unwrap_or_default();
         self.meta = Some(meta);

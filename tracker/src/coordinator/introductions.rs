@@ -18,7 +18,7 @@ const PEERS_WITH_SUPPLIER: usize = 5;
 
 /// How likely two hosts are to have a link, likeliest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Closeness {
+enum LinkLikelihood {
     Preferred,
     /// One of the closest registrants. These recur if the same few hosts of a large cluster share many files.
     Closest,
@@ -28,7 +28,7 @@ enum Closeness {
 /// A peer that may be named. The fields are in the order of their weight.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    closeness: Closeness,
+    closeness: LinkLikelihood,
     /// How often it was named before. Preferring low counts gives all hosts about equally many neighbours.
     named: u32,
     /// Its distance, so that equal tables give equal lists. It is random for a registrant that asks again.
@@ -45,7 +45,7 @@ struct Candidate {
 /// which will not greet the registrant by themselves.
 fn arrange(mut candidates: Vec<Candidate>, extra: usize) -> Vec<PeerId> {
     candidates.sort_unstable();
-    let is_close = |it: &Candidate| it.closeness == Closeness::Preferred;
+    let is_close = |it: &Candidate| it.closeness == LinkLikelihood::Preferred;
     let mut preferred = candidates.iter().take_while(|it| is_close(it));
     let is_supplied = preferred.any(|it| it.gives || it.will_give);
     let holders = candidates.extract_if(.., |it| it.gives && (is_close(it) || !is_supplied));
@@ -86,10 +86,10 @@ impl Table {
             let known =
                 known.filter(|it| it.asked.is_none() && peer != to && !cx.is_isolated(&peer))?;
             let closeness = match place {
-                _ if asks_again => Closeness::Other,
-                _ if cx.view.are_close(&to, &peer) => Closeness::Preferred,
-                ..PREFERRED_PEERS => Closeness::Closest,
-                _ => Closeness::Other,
+                _ if asks_again => LinkLikelihood::Other,
+                _ if cx.view.are_close(&to, &peer) => LinkLikelihood::Preferred,
+                ..PREFERRED_PEERS => LinkLikelihood::Closest,
+                _ => LinkLikelihood::Other,
             };
             let uploads = !cx.view.is_leech(&peer);
             let reads = is_small && self.leases.held_by(&peer) > 0;
@@ -114,7 +114,7 @@ impl Table {
         let is_long = meta.is_some_and(|meta| meta.layout.length() >= Some(LONG_FILE_BYTES));
         let close = candidates
             .iter()
-            .filter(|it| it.closeness == Closeness::Preferred)
+            .filter(|it| it.closeness == LinkLikelihood::Preferred)
             .count();
         let extra = if is_long && !asks_again && (1..FEW_PREFERRED_PEERS).contains(&close) {
             FEW_PREFERRED_PEERS - cx.view.count_preferred(&to, FEW_PREFERRED_PEERS)

@@ -11,7 +11,7 @@ use super::registrants::Registrant;
 use super::slow_readers::{LatestRate, Rates};
 use crate::file::blocks::BlockSet;
 use crate::file::meta::{Meta, SourceFailure};
-use crate::file::version_rule::Knowledge;
+use crate::file::version_rule::SourceKnowledge;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::peers::failure_detector::CHECK_TIME;
 use crate::protocol::message::{Extent, Lease, ReadDetail};
@@ -143,7 +143,7 @@ pub(super) struct Leases {
     pub(super) out: BTreeMap<u64, OpenLease>,
     pub(super) refused: BTreeSet<PeerId>,
     /// What is known of the version's last confirmation.
-    pub(super) knowledge: Knowledge,
+    pub(super) knowledge: SourceKnowledge,
     /// Whether a single response was given up here. Nobody can complete the parts that nodes still hold of it.
     pub(super) has_dropped_response: bool,
     pub(super) not_before: Option<Now>,
@@ -175,7 +175,7 @@ impl Leases {
             unread: BlockSet::new(),
             out: BTreeMap::new(),
             refused: BTreeSet::new(),
-            knowledge: Knowledge::default(),
+            knowledge: SourceKnowledge::default(),
             has_dropped_response: false,
             not_before: None,
             failing: FailureStreak::default(),
@@ -322,7 +322,7 @@ impl Leases {
         self.has_dropped_response |= self.is_single();
         self.meta = None;
         self.unread = BlockSet::new();
-        self.knowledge = Knowledge::default();
+        self.knowledge = SourceKnowledge::default();
         self.last_block_at = None;
         (self.fastest, self.first_piece_time) = (None, None);
         self.rates = Rates::default();

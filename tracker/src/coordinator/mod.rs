@@ -54,7 +54,7 @@ const TABLE_TTL: Duration = Duration::from_mins(15);
 
 /// All tables of one node.
 #[derive(Debug)]
-pub(crate) struct Coordinators {
+pub(crate) struct CoordinatorTables {
     tables: Tables,
     limits: SourceLimits,
     /// Nodes with blocks of a task whose table was evicted or did not fit. They wait to be indexed.
@@ -63,7 +63,7 @@ pub(crate) struct Coordinators {
     times_full: u64,
 }
 
-impl Coordinators {
+impl CoordinatorTables {
     pub(crate) fn new(limits: SourceLimits) -> Self {
         Self {
             tables: Tables::default(),

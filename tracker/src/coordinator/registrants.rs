@@ -10,7 +10,7 @@ use crate::file::blocks::BlockSet;
 use crate::file::ids::VersionId;
 use crate::file::meta::Meta;
 use crate::file::version_rule::Need;
-use crate::file::wanted_ranges::Scope;
+use crate::file::wanted_ranges::WantedBytes;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::protocol::confirmation::RegistrationTime;
 use crate::protocol::message::NEVER_SPREADS;
@@ -23,7 +23,7 @@ const MAX_ANNOUNCERS: usize = 2;
 
 /// A registrant's place in the [tree](super::relays) of a small file.
 #[derive(Debug)]
-pub(super) struct Relay {
+pub(super) struct RelayPosition {
     /// Whether it has offered to pass the file on.
     pub(super) is_willing: bool,
     /// From whom it gets the file, and its hops from a holder.
@@ -32,7 +32,7 @@ pub(super) struct Relay {
     pub(super) takers: u8,
 }
 
-impl Relay {
+impl RelayPosition {
     const NONE: Self = Self {
         is_willing: false,
         supplier: None,
@@ -63,12 +63,12 @@ pub(super) struct Registrant {
     /// The blocks that its neighbours held at that time.
     nearby: BlockSet,
     /// The parts that it wants.
-    scope: Scope,
+    scope: WantedBytes,
     /// How often it was included in a peer list.
     pub(super) named: u32,
     /// Whether it has finished a read since it last registered.
     pub(super) has_read: bool,
-    pub(super) relay: Relay,
+    pub(super) relay: RelayPosition,
     pub(super) announces: bool,
     /// The number of its blocks that no neighbour has yet. A high count delays its next lease.
     pub(super) unspread: u32,
@@ -110,10 +110,10 @@ impl Registrant {
             is_resting: false,
             holds: BlockSet::new(),
             nearby: BlockSet::new(),
-            scope: Scope::Whole,
+            scope: WantedBytes::Whole,
             named: 0,
             has_read: false,
-            relay: Relay::NONE,
+            relay: RelayPosition::NONE,
             announces,
             unspread: 0,
             fails: false,
@@ -160,7 +160,7 @@ impl Registrant {
 
     /// Whether it wants the whole file.
     pub(super) const fn wants_all(&self) -> bool {
-        matches!(self.scope, Scope::Whole)
+        matches!(self.scope, WantedBytes::Whole)
     }
 
     /// Whether no message has arrived since the pending liveness check. A lease report counts, because the check or its
@@ -214,7 +214,12 @@ impl Registrants {
     }
 
     /// Records the blocks that a registrant and its neighbours hold, and the parts that it wants.
-    pub(super) fn note(&mut self, peer: &PeerId, [holds, nearby]: [BlockSet; 2], scope: Scope) {
+    pub(super) fn note(
+        &mut self,
+        peer: &PeerId,
+        [holds, nearby]: [BlockSet; 2],
+        scope: WantedBytes,
+    ) {
         let Some(known) = self.by_peer.get_mut(peer) else {
             return;
         };
@@ -237,9 +242,9 @@ impl Registrants {
         for known in self.by_peer.values_mut() {
             (known.holds, known.nearby) = (BlockSet::new(), BlockSet::new());
             (known.unspread, known.is_slow, known.has_read) = (0, false, false);
-            known.relay = Relay {
+            known.relay = RelayPosition {
                 is_willing: known.relay.is_willing,
-                ..Relay::NONE
+                ..RelayPosition::NONE
             };
         }
         self.bytes = self.values().map(Registrant::bytes).sum();

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
-use super::Coordinators;
+use super::CoordinatorTables;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::TaskId;
 
-impl Coordinators {
+impl CoordinatorTables {
     /// The ranges of bytes that registrants hold. `None` if one of them is fetching the whole file, or they lack at most
     /// an eighth, so that it is worth completing.
     pub(crate) fn held_parts(&self, task: &TaskId) -> Option<Vec<Range<u64>>> {

@@ -14,7 +14,7 @@ use super::zones::Zones;
 use crate::context::Context;
 use crate::file::ids::TaskId;
 use crate::file::meta::Meta;
-use crate::file::wanted_ranges::Scope;
+use crate::file::wanted_ranges::WantedBytes;
 use crate::protocol::block_set_encoding::Holds;
 use crate::protocol::message::{Extent, Lease, Message, Outcome, PeerRef, Register, Registered};
 use crate::small_files::offers_relay;
@@ -305,7 +305,7 @@ impl Table {
         known.relay.is_willing = offers_relay(register.request);
         known.can_read = register.can_read && !self.leases.refused.contains(&from);
         known.version = version;
-        let scope = Scope::of(register.parts);
+        let scope = WantedBytes::of(register.parts);
         self.registrants.note(&from, [holds, nearby], scope);
         self.enter_zone(cx, from);
         let max_age_ms = Some(register.max_age_ms).filter(|age| register.wants && *age != u64::MAX);

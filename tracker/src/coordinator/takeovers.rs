@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::coordinator::extents::tests::{LIMITS, NOW, of_layer};
     use crate::file::blocks::BlockSet;
-    use crate::file::wanted_ranges::Scope;
+    use crate::file::wanted_ranges::WantedBytes;
     use crate::protocol::message::{Extent, Lease};
 
     #[test]
@@ -293,7 +293,7 @@ mod tests {
         table.leases.insert_lease(NOW, hosts[0], lease, 0);
         table.leases.touch_all(now);
         let bytes = |(first, end): &(u64, u64)| (first << 22, Some((end << 22) - 1));
-        let scope = Scope::of(parts.iter().map(bytes).collect());
+        let scope = WantedBytes::of(parts.iter().map(bytes).collect());
         table.registrants.note(&hosts[1], Default::default(), scope);
         let run = table.next_run(now, LIMITS, &meta, &hosts[1]);
         run.map(|run| run.start / piece..run.end / piece)

@@ -38,7 +38,7 @@ use super::table::{Role, Table};
 use crate::context::Context;
 use crate::file::ids::VersionId;
 use crate::file::meta::Meta;
-use crate::file::version_rule::{Evidence, Moment, Need, Reply, Ruling, validated_at};
+use crate::file::version_rule::{ConfirmationEvidence, Moment, Need, Reply, Ruling, validated_at};
 use crate::protocol::block_set_encoding::Holds;
 use crate::protocol::confirmation::{Confirmation, RegistrationTime};
 use crate::protocol::message::{Extent, Outcome, Register};
@@ -59,14 +59,14 @@ const MAX_ANSWERS: usize = 1024;
 pub(super) struct Validations {
     /// Registrants that came by this moment get the version without waiting for a validation.
     released: Option<Moment>,
-    survey: Option<Box<Survey>>,
+    survey: Option<Box<VersionSearch>>,
     /// The known holders, as of the last registrant that had to wait.
     holders: Vec<PeerId>,
 }
 
 /// A search for the newest version that reachable nodes have, because the source cannot be asked.
 #[derive(Debug)]
-struct Survey {
+struct VersionSearch {
     began: Now,
     /// When the question was last sent.
     asked: Now,
@@ -91,7 +91,7 @@ struct ReportedVersion {
     holds: Holds,
 }
 
-impl Survey {
+impl VersionSearch {
     fn has_other_than(&self, version: Option<VersionId>) -> bool {
         let mut answers = self.answers.values();
         answers.any(|found| Some(found.meta.version) != version)
@@ -242,7 +242,7 @@ impl Table {
                 self.send_outcome(cx, peer, 0, Outcome::Report);
             }
         }
-        self.validations.survey = Some(Box::new(Survey {
+        self.validations.survey = Some(Box::new(VersionSearch {
             began: cx.now,
             asked: cx.now,
             due: cx.now + REPORT_TIMEOUT / 2,
@@ -352,7 +352,9 @@ impl Table {
             self.changed(cx.now);
         }
         if let (Some(version), Some(at)) = (self.leases.version(), confirmed) {
-            self.leases.knowledge.accept(Evidence::dated(version, at));
+            self.leases
+                .knowledge
+                .accept(ConfirmationEvidence::dated(version, at));
         }
         self.validations.released = Some(cx.now.into());
         if self.role == Role::Active {
@@ -423,7 +425,8 @@ impl Table {
         let known = self.registrants.get(to)?;
         let has_other = known.version.is_some_and(|theirs| theirs != version);
         let evidence = self.leases.knowledge.of(version).copied();
-        let evidence = evidence.unwrap_or_else(|| Evidence::dated(version, Moment::UNKNOWN));
+        let evidence =
+            evidence.unwrap_or_else(|| ConfirmationEvidence::dated(version, Moment::UNKNOWN));
         // Without evidence, a node takes this for an older coordinator and trusts a single response.
         (known.need.is_some() || has_other || self.leases.is_single())
             .then(|| Confirmation::new(now, self.task, &evidence, known.anchor))
@@ -465,6 +468,6 @@ impl Leases {
             lifetime: out.lifetime.unwrap_or_default(),
         };
         self.knowledge
-            .accept(Evidence::of_reply(meta.version, reply, now));
+            .accept(ConfirmationEvidence::of_reply(meta.version, reply, now));
     }
 }

@@ -8,19 +8,19 @@ use url::Url;
 /// A URL signing scheme, recognised by a distinctive combination of parameters.
 struct Scheme {
     /// The parameters that must all be present. They are part of the signature.
-    marks: &'static [Mark],
+    marks: &'static [SignatureParam],
     /// The optional parameters of the signature.
     others: &'static [&'static str],
 }
 
 /// A parameter by which a scheme is recognised.
-struct Mark {
+struct SignatureParam {
     name: &'static str,
-    value: Value,
+    value: ValueFormat,
 }
 
 /// The required format of a mark's value, for names that are too common on their own.
-enum Value {
+enum ValueFormat {
     Any,
     /// A Unix timestamp, in decimal seconds or milliseconds or in hexadecimal.
     Time,
@@ -29,24 +29,24 @@ enum Value {
     StartsWith(&'static str),
 }
 
-const fn any(name: &'static str) -> Mark {
-    let value = Value::Any;
-    Mark { name, value }
+const fn any(name: &'static str) -> SignatureParam {
+    let value = ValueFormat::Any;
+    SignatureParam { name, value }
 }
 
-const fn time(name: &'static str) -> Mark {
-    let value = Value::Time;
-    Mark { name, value }
+const fn time(name: &'static str) -> SignatureParam {
+    let value = ValueFormat::Time;
+    SignatureParam { name, value }
 }
 
-const fn time_and_hash(name: &'static str) -> Mark {
-    let value = Value::TimeAndHash;
-    Mark { name, value }
+const fn time_and_hash(name: &'static str) -> SignatureParam {
+    let value = ValueFormat::TimeAndHash;
+    SignatureParam { name, value }
 }
 
-const fn starts(name: &'static str, front: &'static str) -> Mark {
-    let value = Value::StartsWith(front);
-    Mark { name, value }
+const fn starts(name: &'static str, front: &'static str) -> SignatureParam {
+    let value = ValueFormat::StartsWith(front);
+    SignatureParam { name, value }
 }
 
 /// The known schemes. Lowercase names match case-insensitively; names with capitals must match exactly.
@@ -302,7 +302,7 @@ impl Signature {
     /// Finds all matching schemes. A URL may be signed both for a CDN and for the store behind it.
     pub fn of(url: &Url) -> Self {
         let pairs: Vec<_> = url.query_pairs().collect();
-        let has = |mark: &Mark| {
+        let has = |mark: &SignatureParam| {
             let mut found = pairs.iter().filter(|(name, _)| is_named(mark.name, name));
             found.any(|(_, value)| mark.value.fits(value))
         };
@@ -329,7 +329,7 @@ impl Signature {
     }
 }
 
-impl Value {
+impl ValueFormat {
     fn fits(&self, value: &str) -> bool {
         match self {
             Self::Any => true,

@@ -1,6 +1,6 @@
 //! The rule for versions: which version a caller may get, and which of two versions is newer.
 //!
-//! Nodes and coordinators keep what they know of a task's source in a [`Knowledge`], and ask it. ARCHITECTURE.md states
+//! Nodes and coordinators keep what they know of a task's source in a [`SourceKnowledge`], and ask it. ARCHITECTURE.md states
 //! the rule.
 //!
 //! A caller's `max-age` is its own or the node's setting, or the shortest lifetime that any hop of the source's reply
@@ -128,7 +128,7 @@ impl Reply {
 
 /// What is known of when the source last confirmed a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Evidence {
+pub(crate) struct ConfirmationEvidence {
     pub(crate) version: VersionId,
     /// The confirmation lies between `earliest` and `latest`. Requests and messages take an unknown time.
     pub(crate) earliest: Moment,
@@ -137,7 +137,7 @@ pub(crate) struct Evidence {
     pub(crate) reply: Option<Reply>,
 }
 
-impl Evidence {
+impl ConfirmationEvidence {
     /// The evidence of a reply that had arrived by `now`.
     pub(crate) fn of_reply(version: VersionId, reply: Reply, now: Now) -> Self {
         Self {
@@ -168,15 +168,15 @@ impl Evidence {
 
 /// What one node or coordinator knows of a task's source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Knowledge {
-    newest: Option<Evidence>,
+pub(crate) struct SourceKnowledge {
+    newest: Option<ConfirmationEvidence>,
     /// Callers that came by this moment found the source down, or may not ask it.
     unanswered: Option<Moment>,
     /// Callers that came by this moment found a response under way that they cannot share.
     unshared: Option<Moment>,
 }
 
-impl Knowledge {
+impl SourceKnowledge {
     /// Decides whether a caller may get its first byte of `version`, which is `None` if the node has none.
     pub(crate) fn rule(&self, version: Option<VersionId>, need: Need) -> Ruling {
         let reply = version.and_then(|version| self.of(version)?.reply);
@@ -192,29 +192,29 @@ impl Knowledge {
     }
 
     /// The evidence for the newest known version.
-    pub(crate) const fn newest(&self) -> Option<&Evidence> {
+    pub(crate) const fn newest(&self) -> Option<&ConfirmationEvidence> {
         self.newest.as_ref()
     }
 
     /// Replaces the newest evidence without applying the rule. Only for compacting a task.
-    pub(crate) const fn with_newest(self, newest: Option<Evidence>) -> Self {
+    pub(crate) const fn with_newest(self, newest: Option<ConfirmationEvidence>) -> Self {
         Self { newest, ..self }
     }
 
     /// The evidence for `version`, if that is the newest known.
-    pub(crate) fn of(&self, version: VersionId) -> Option<&Evidence> {
+    pub(crate) fn of(&self, version: VersionId) -> Option<&ConfirmationEvidence> {
         self.newest().filter(|known| known.version == version)
     }
 
     /// Whether the source certainly confirmed another version after that of `evidence`.
-    pub(crate) fn supersedes(&self, evidence: &Evidence) -> bool {
+    pub(crate) fn supersedes(&self, evidence: &ConfirmationEvidence) -> bool {
         self.newest()
             .is_some_and(|known| known.is_newer_than(evidence))
     }
 
     /// Whether `other` is about the newest known version, or was probably confirmed later than that version. This
     /// estimate has to suffice if the source cannot be asked.
-    pub(crate) fn is_likely_older_than(&self, other: &Evidence) -> bool {
+    pub(crate) fn is_likely_older_than(&self, other: &ConfirmationEvidence) -> bool {
         self.newest().is_some_and(|known| {
             known.version == other.version
                 || known.earliest != Moment::UNKNOWN && known.latest < other.latest
@@ -222,29 +222,30 @@ impl Knowledge {
     }
 
     /// Whether giving out `version` after that of `other` may be a step back.
-    pub(crate) fn may_precede(&self, version: VersionId, other: &Evidence) -> bool {
-        let is_newer = |known: &Evidence| known.is_newer_than(other);
+    pub(crate) fn may_precede(&self, version: VersionId, other: &ConfirmationEvidence) -> bool {
+        let is_newer = |known: &ConfirmationEvidence| known.is_newer_than(other);
         version != other.version && !self.of(version).is_some_and(is_newer)
     }
 
     /// Takes evidence from another node. Another version counts only if it is certainly newer.
-    pub(crate) fn learn(&mut self, evidence: Evidence) {
-        let counts =
-            |known: &Evidence| known.version == evidence.version || evidence.is_newer_than(known);
+    pub(crate) fn learn(&mut self, evidence: ConfirmationEvidence) {
+        let counts = |known: &ConfirmationEvidence| {
+            known.version == evidence.version || evidence.is_newer_than(known)
+        };
         if self.newest().is_none_or(counts) {
             self.accept(evidence);
         }
     }
 
     /// Makes the version of `evidence` the newest known.
-    pub(crate) fn accept(&mut self, evidence: Evidence) {
+    pub(crate) fn accept(&mut self, evidence: ConfirmationEvidence) {
         let Some(known) = self.of(evidence.version).copied() else {
             self.newest = Some(evidence);
             self.unanswered = None;
             return;
         };
         let replies = known.reply.into_iter().chain(evidence.reply);
-        self.newest = Some(Evidence {
+        self.newest = Some(ConfirmationEvidence {
             version: evidence.version,
             earliest: known.earliest.max(evidence.earliest),
             latest: known.latest.max(evidence.latest),
@@ -311,16 +312,21 @@ mod tests {
     }
 
     /// A reply to a request at second `asked` that arrived at second `arrived`.
-    fn reply(version: VersionId, asked: u64, arrived: u64, lifetime: Option<u64>) -> Evidence {
+    fn reply(
+        version: VersionId,
+        asked: u64,
+        arrived: u64,
+        lifetime: Option<u64>,
+    ) -> ConfirmationEvidence {
         let reply = Reply {
             asked: at(asked).into(),
             lifetime: lifetime.map_or(Duration::MAX, Duration::from_secs),
         };
-        Evidence::of_reply(version, reply, at(arrived))
+        ConfirmationEvidence::of_reply(version, reply, at(arrived))
     }
 
-    fn knowing(evidence: Evidence) -> Knowledge {
-        let mut knowledge = Knowledge::default();
+    fn knowing(evidence: ConfirmationEvidence) -> SourceKnowledge {
+        let mut knowledge = SourceKnowledge::default();
         knowledge.learn(evidence);
         knowledge
     }
@@ -350,7 +356,7 @@ mod tests {
 
     #[test]
     fn a_date_without_a_reply_admits_nobody() {
-        let knowledge = knowing(Evidence::dated(ONE, at(10).into()));
+        let knowledge = knowing(ConfirmationEvidence::dated(ONE, at(10).into()));
         assert_eq!(knowledge.rule(Some(ONE), need(10, 60)), Ruling::Wait);
     }
 
@@ -366,7 +372,7 @@ mod tests {
     #[test]
     fn only_a_certainly_newer_version_replaces_the_known() {
         let known = knowing(reply(TWO, 10, 12, None));
-        let undated = Evidence::dated(ONE, Moment::UNKNOWN);
+        let undated = ConfirmationEvidence::dated(ONE, Moment::UNKNOWN);
         for other in [reply(ONE, 5, 6, None), reply(ONE, 11, 20, None), undated] {
             let mut knowledge = known;
             knowledge.learn(other);
@@ -384,9 +390,9 @@ mod tests {
             (at(11).into(), false),
             (at(13).into(), true),
         ] {
-            let other = Evidence {
+            let other = ConfirmationEvidence {
                 latest,
-                ..Evidence::dated(TWO, Moment::UNKNOWN)
+                ..ConfirmationEvidence::dated(TWO, Moment::UNKNOWN)
             };
             assert_eq!(knowledge.is_likely_older_than(&other), is_older);
         }
@@ -401,7 +407,7 @@ mod tests {
             (TWO, 13, true),
             (ONE, 13, false),
         ] {
-            let other = Evidence::dated(other, at(second).into());
+            let other = ConfirmationEvidence::dated(other, at(second).into());
             assert_eq!(knowledge.may_precede(ONE, &other), may_precede, "{other:?}");
         }
     }

@@ -18,7 +18,7 @@ pub type Part = (u64, Option<u64>);
 
 /// The bytes that a task's callers want.
 #[derive(Debug, Default)]
-pub(crate) enum Scope {
+pub(crate) enum WantedBytes {
     /// Every byte.
     #[default]
     Whole,
@@ -26,7 +26,7 @@ pub(crate) enum Scope {
     Parts(Vec<Part>),
 }
 
-impl Scope {
+impl WantedBytes {
     /// The scope of a registration. An empty list means the whole file.
     pub(crate) fn of(parts: Vec<Part>) -> Self {
         if parts.is_empty() {
@@ -109,7 +109,7 @@ mod tests {
 
     /// The blocks of a version that are not outside.
     fn wanted(parts: &[Part], length: u64) -> Vec<u32> {
-        let mut scope = Scope::Parts(Vec::new());
+        let mut scope = WantedBytes::Parts(Vec::new());
         for part in parts {
             scope.add(Some(*part));
         }
@@ -134,11 +134,11 @@ mod tests {
     #[test]
     fn full_requests_and_excess_parts_select_everything() {
         let layout = Layout::of_length(1 << 20).unwrap();
-        let mut scope = Scope::Parts(vec![(0, Some(0))]);
+        let mut scope = WantedBytes::Parts(vec![(0, Some(0))]);
         scope.add(None);
         scope.add(Some((0, Some(0))));
         assert!(scope.outside(&layout).is_empty());
-        let mut scope = Scope::Parts(Vec::new());
+        let mut scope = WantedBytes::Parts(Vec::new());
         for first in 0..=MAX_PARTS as u64 {
             assert!(!scope.outside(&layout).is_empty());
             scope.add(Some((first, Some(first))));
@@ -153,13 +153,14 @@ mod tests {
             .collect();
         assert_eq!(wanted(&parts, 6400 * KIB).len(), 100);
         let layout = Layout::of_length(6400 * KIB);
-        let told = Scope::Parts(parts.clone()).to_register(layout.as_ref(), &BlockSet::all(180));
+        let told =
+            WantedBytes::Parts(parts.clone()).to_register(layout.as_ref(), &BlockSet::all(180));
         assert_eq!((told.len(), &told[..10]), (MAX_PARTS, &parts[90..]));
     }
 
     #[test]
     fn a_stream_has_nothing_outside() {
-        let scope = Scope::Parts(vec![(5, Some(6))]);
+        let scope = WantedBytes::Parts(vec![(5, Some(6))]);
         assert!(scope.outside(&Layout::of_stream()).is_empty());
     }
 }

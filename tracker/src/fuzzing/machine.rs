@@ -27,7 +27,7 @@ const MAX_TIMEOUTS: usize = 64;
 /// Drives a tracker with arbitrary messages, source reads, transfers and gossip events.
 pub fn machine(bytes: &[u8]) {
     let mut input = Input(bytes);
-    let mut bench = Bench::new();
+    let mut bench = Harness::new();
     while let Some(step) = input.byte() {
         bench.step(step, &mut input);
         bench.drain();
@@ -38,7 +38,7 @@ pub fn machine(bytes: &[u8]) {
 const PEERS: u8 = 5;
 const TASKS: u8 = 2;
 
-struct Bench {
+struct Harness {
     tracker: LocalTracker,
     now: Now,
     /// The reads that the tracker requested, with their plans and positions.
@@ -76,7 +76,7 @@ fn digest(block: u32) -> BlockDigest {
     BlockDigest([block.to_le_bytes()[0]; 32])
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
         let now = Now::from_micros(1_000_000);
         let config = Config {

@@ -17,15 +17,15 @@ const MAX_CHANGES: usize = 4096;
 /// Recent changes of the membership.
 #[derive(Debug, Default)]
 pub(crate) struct Churn {
-    pub(crate) joined: Changes,
-    pub(crate) left: Changes,
+    pub(crate) joined: MemberChanges,
+    pub(crate) left: MemberChanges,
 }
 
 /// Members with the time of their change, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Changes(VecDeque<(Now, PeerId)>);
+pub(crate) struct MemberChanges(VecDeque<(Now, PeerId)>);
 
-impl Changes {
+impl MemberChanges {
     pub(crate) fn note(&mut self, now: Now, peer: PeerId) {
         while let Some((at, _)) = self.0.front()
             && (now >= *at + SETTLING_TIME || self.0.len() >= MAX_CHANGES)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use crate::file::ids::{TaskId, TaskPrefix, prefix_of};
-use crate::peers::membership::{PeerPrefix, View};
+use crate::peers::membership::{MemberView, PeerPrefix};
 use crate::protocol::message::MAX_PEERS_NAMED;
 
 /// Maximum number of entries per period. Above it, each new entry evicts another.
@@ -65,7 +65,7 @@ impl Index {
     }
 
     /// Some of the members that hold a file.
-    pub(crate) fn holders(&self, task: &TaskId, view: &View) -> Vec<PeerId> {
+    pub(crate) fn holders(&self, task: &TaskId, view: &MemberView) -> Vec<PeerId> {
         let entries = [&self.recent, &self.older].map(|known| known.range(entries_of(task)));
         let found = entries.into_iter().flatten();
         let me = |prefix| Some(view.me()).filter(|me| prefix_of(me.as_bytes()) == prefix);
@@ -102,8 +102,8 @@ mod tests {
         TaskId::from_bytes(*blake3::hash(&number.to_le_bytes()).as_bytes())
     }
 
-    fn view(members: u8) -> View {
-        let mut view = View::new(peer(0), false, Zone::default());
+    fn view(members: u8) -> MemberView {
+        let mut view = MemberView::new(peer(0), false, Zone::default());
         for number in 1..members {
             view.up(&Member {
                 peer: peer(number),

@@ -37,7 +37,7 @@ pub(crate) struct Outbox {
 struct Queue {
     files: Vec<TaskId>,
     sent: Option<SentInventory>,
-    answers: Answers,
+    answers: InventorySupport,
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ struct SentInventory {
 
 /// Whether a coordinator understands inventories: a node of an older release skips them.
 #[derive(Debug, Default, PartialEq, Eq)]
-enum Answers {
+enum InventorySupport {
     #[default]
     Unknown,
     Always,
@@ -60,7 +60,7 @@ enum Answers {
 
 /// The work returned by [`Outbox::take_due`].
 #[derive(Debug, Default)]
-pub(crate) struct Due {
+pub(crate) struct DueInventories {
     /// Messages to send.
     pub(crate) messages: Vec<(PeerId, Inventory)>,
     /// The next batch of files to register individually.
@@ -71,8 +71,8 @@ impl Outbox {
     /// Starts a round. Coordinators that did not respond in the previous one are retried.
     pub(crate) fn begin_round(&mut self) {
         for queue in self.queues.values_mut() {
-            if queue.answers == Answers::Never {
-                queue.answers = Answers::Unknown;
+            if queue.answers == InventorySupport::Never {
+                queue.answers = InventorySupport::Unknown;
             }
         }
     }
@@ -80,7 +80,7 @@ impl Outbox {
     /// Whether a coordinator did not answer in this round.
     pub(crate) fn is_unanswered(&self, coordinator: &PeerId) -> bool {
         let queue = self.queues.get(coordinator);
-        queue.is_some_and(|queue| queue.answers == Answers::Never)
+        queue.is_some_and(|queue| queue.answers == InventorySupport::Never)
     }
 
     /// Queues a file for `coordinator`. It is sent once a message is full.
@@ -132,7 +132,7 @@ impl Outbox {
             return;
         };
         self.deadlines.remove(&(sent.deadline, *by));
-        queue.answers = Answers::Always;
+        queue.answers = InventorySupport::Always;
         if !queue.files.is_empty() {
             self.ready.insert(*by);
         }
@@ -156,8 +156,8 @@ impl Outbox {
     }
 
     /// Handles timeouts and returns the work that is due.
-    pub(crate) fn take_due(&mut self, now: Now, rng: &mut Rng) -> Due {
-        let mut due = Due::default();
+    pub(crate) fn take_due(&mut self, now: Now, rng: &mut Rng) -> DueInventories {
+        let mut due = DueInventories::default();
         while let Some((at, peer)) = self.deadlines.first().copied()
             && at <= now
         {
@@ -196,8 +196,8 @@ impl Outbox {
         let files = std::mem::take(&mut queue.files);
         // A coordinator that has acknowledged inventories before must be down. The next round lists the files to its
         // successor.
-        if queue.answers != Answers::Always {
-            queue.answers = Answers::Never;
+        if queue.answers != InventorySupport::Always {
+            queue.answers = InventorySupport::Never;
             let files = files.into_iter().chain(sent);
             self.unlisted.extend(files.map(|file| (peer, file)));
         }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     /// Runs all timeouts and collects the resulting work.
-    fn be_silent(outbox: &mut Outbox, rng: &mut Rng) -> Due {
+    fn be_silent(outbox: &mut Outbox, rng: &mut Rng) -> DueInventories {
         let mut all = outbox.take_due(START, rng);
         while let Some(at) = outbox.poll_timeout() {
             let due = outbox.take_due(at, rng);

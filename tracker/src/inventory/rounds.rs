@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::RebalanceFilter;
 use crate::file::ids::TaskId;
-use crate::peers::membership::{View, score};
+use crate::peers::membership::{MemberView, score};
 
 /// How often all files are listed to all their coordinators, so that none forgets them.
 const PERIOD: Duration = Duration::from_mins(5);
@@ -78,7 +78,7 @@ impl Round {
 
     /// When to list the files that `coordinator` already knows, unless that is at once. Each pair of nodes has its own
     /// wave, so a coordinator does not hear from all nodes that started together either.
-    pub(crate) fn wave_of(&self, view: &View, coordinator: &PeerId) -> Option<Now> {
+    pub(crate) fn wave_of(&self, view: &MemberView, coordinator: &PeerId) -> Option<Now> {
         if self.cause != Cause::Period || self.newcomers.contains(coordinator) {
             return None;
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use crate::file::ids::TaskId;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 
 /// A node that is behind starts this many files at once, divided by its stretch. A calm one has no limit.
@@ -25,7 +25,7 @@ const SWEEP_PERIOD: Duration = Duration::from_millis(250);
 pub(crate) struct AdmissionQueue {
     starting: BTreeMap<TaskId, Now>,
     /// Files that callers wait for come before background ones.
-    line: VecDeque<(Class, TaskId)>,
+    line: VecDeque<(PriorityClass, TaskId)>,
     next_sweep: Now,
 }
 
@@ -43,7 +43,7 @@ impl AdmissionQueue {
         &mut self,
         now: Now,
         multiplier: TimeoutMultiplier,
-        class: Class,
+        class: PriorityClass,
         task: TaskId,
     ) -> bool {
         let starts = self.line.is_empty() && self.has_room(multiplier);
@@ -51,7 +51,7 @@ impl AdmissionQueue {
             self.starting.insert(task, now);
         } else {
             let place = self.line.partition_point(|(other, _)| {
-                *other == Class::Foreground || class == Class::Background
+                *other == PriorityClass::Foreground || class == PriorityClass::Background
             });
             self.line.insert(place, (class, task));
         }
@@ -106,12 +106,12 @@ mod tests {
         );
         let id = |number| TaskId::from_bytes([number; 32]);
         let mut queue = AdmissionQueue::default();
-        let started =
-            (0..100).filter(|number| queue.enter(now, behind, Class::Background, id(*number)));
+        let started = (0..100)
+            .filter(|number| queue.enter(now, behind, PriorityClass::Background, id(*number)));
         assert_eq!(started.count(), MIN_STARTS);
         queue.end(&id(0));
         queue.leave_line(&id(16));
-        queue.enter(now, behind, Class::Foreground, id(200));
+        queue.enter(now, behind, PriorityClass::Foreground, id(200));
         assert_eq!(queue.poll(now, || behind), Some(id(200)));
         let later = now + Duration::from_secs(4);
         let moved = [

@@ -56,12 +56,12 @@ impl Priority {
 
 /// Whether anybody waits for a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum PriorityClass {
     Foreground,
     Background,
 }
 
-impl Class {
+impl PriorityClass {
     pub(crate) const fn at(hops: u8) -> Self {
         if hops < NOBODY_WAITS {
             Self::Foreground

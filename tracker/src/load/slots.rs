@@ -13,7 +13,7 @@ use dfnode_gossip::Now;
 pub(crate) use self::direction::Direction;
 use self::traffic::Rate;
 use crate::file::ids::TaskId;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 
 /// A task without transfers gets one even if all slots are taken, until the total reaches this multiple of the slot
 /// count. The slots for distant neighbours end one multiple lower, so that such a task still finds room.
@@ -135,11 +135,11 @@ impl Slots {
     /// The pool that has the highest rate.
     pub(crate) fn busiest(&self, now: Now) -> &SlotPool {
         let others = [
-            self.uploads.pool(Class::Background),
-            self.downloads.pool(Class::Foreground),
-            self.downloads.pool(Class::Background),
+            self.uploads.pool(PriorityClass::Background),
+            self.downloads.pool(PriorityClass::Foreground),
+            self.downloads.pool(PriorityClass::Background),
         ];
-        let first = self.uploads.pool(Class::Foreground);
+        let first = self.uploads.pool(PriorityClass::Foreground);
         others.into_iter().fold(first, |one, other| {
             std::cmp::max_by_key(one, other, |pool| pool.rate(now))
         })

@@ -9,7 +9,7 @@ use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::file::meta::{Freshness, SourceFailure, SourceHead};
 use crate::output::{Output, ReadPlan, Verdict};
 use crate::protocol::message::SignedBatch;
-use crate::source_read::Unsigned;
+use crate::source_read::UnsignedDigests;
 
 impl LocalTracker {
     /// Ends a probe with the block that holds `last_byte`, if other reads can fetch the rest of its piece. Call this
@@ -245,11 +245,11 @@ impl LocalTracker {
         self.settle(now);
     }
 
-    pub(super) fn sign(&mut self, id: TaskId, unsigned: Option<Unsigned>) {
+    pub(super) fn sign(&mut self, id: TaskId, unsigned: Option<UnsignedDigests>) {
         let Some(unsigned) = unsigned else { return };
         let request = self.next_signing;
         self.next_signing += 1;
-        let Unsigned {
+        let UnsignedDigests {
             version,
             first,
             digests,

@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::{LocalTracker, context};
 use crate::back_to_source::budget::BackToSource;
 use crate::file::ids::TaskId;
-use crate::peers::failure_detector::Host;
+use crate::peers::failure_detector::HostCheckResult;
 
 impl LocalTracker {
     /// The next silent peer whose host the driver should check, by opening a TCP connection to its port. Drain this
@@ -18,19 +18,19 @@ impl LocalTracker {
 
     /// Reports that the host of a silent peer accepted the connection.
     pub fn handle_host_up(&mut self, peer: &PeerId) {
-        self.detector.note_host(peer, Host::Up);
+        self.detector.note_host(peer, HostCheckResult::Up);
     }
 
     /// Takes back [`Self::handle_host_up`]. A driver that may be slow calls that when a check begins, and this if it fails.
     #[doc(hidden)]
     pub fn handle_host_down(&mut self, peer: &PeerId) {
-        self.detector.note_host(peer, Host::Silent);
+        self.detector.note_host(peer, HostCheckResult::Silent);
     }
 
     /// Like [`Self::handle_host_down`], for a host that has refused the connection.
     #[doc(hidden)]
     pub fn handle_host_refusal(&mut self, peer: &PeerId) {
-        self.detector.note_host(peer, Host::Refuses);
+        self.detector.note_host(peer, HostCheckResult::Refuses);
     }
 
     /// Reports by how much the driver has missed a deadline.

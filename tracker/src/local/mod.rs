@@ -33,7 +33,7 @@ use crate::announcements::Announcements;
 use crate::back_to_source::budget::BackToSourceBudget;
 use crate::back_to_source::races::Races;
 use crate::context::{Context, LinkActivity};
-use crate::coordinator::{Coordinators, SourceLimits};
+use crate::coordinator::{CoordinatorTables, SourceLimits};
 use crate::file::blocks::BlockSet;
 use crate::file::digest_ledger::Verify;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId};
@@ -45,12 +45,12 @@ use crate::load::slots::{Direction, Slots};
 use crate::output::{BlameReason, Output};
 use crate::peers::failure_detector::FailureDetector;
 use crate::peers::holders::Holders;
-use crate::peers::membership::View;
+use crate::peers::membership::MemberView;
 use crate::peers::outliers::Outliers;
 use crate::protocol::message::{Message, SignedBatch};
 use crate::rng::Rng;
 use crate::small_files::SmallFiles;
-use crate::source_read::Unsigned;
+use crate::source_read::UnsignedDigests;
 use crate::task::{DownloadRequest, Task};
 use crate::wait_reason::WaitReason;
 
@@ -113,7 +113,7 @@ pub struct TaskView {
 /// The tracker state machine. See the crate documentation for how to drive it.
 #[derive(Debug)]
 pub struct LocalTracker {
-    view: View,
+    view: MemberView,
     links: BTreeMap<PeerId, LinkActivity>,
     isolated: BTreeMap<PeerId, BlameReason>,
     /// The accusers of each peer that is not isolated yet.
@@ -122,7 +122,7 @@ pub struct LocalTracker {
     has_many_reads: bool,
     verify: Verify,
     tasks: Tasks,
-    coordinators: Coordinators,
+    coordinators: CoordinatorTables,
     holders: Holders,
     /// Inventories received as a coordinator.
     index: Index,
@@ -144,7 +144,7 @@ pub struct LocalTracker {
     answered_claims: VecDeque<(TaskId, Option<u64>)>,
     to_self: VecDeque<Message>,
     blamed: Vec<(PeerId, BlameReason)>,
-    signing: BTreeMap<u64, (TaskId, Unsigned)>,
+    signing: BTreeMap<u64, (TaskId, UnsignedDigests)>,
     next_signing: u64,
 }
 
@@ -183,7 +183,7 @@ impl LocalTracker {
     /// Creates a tracker with no members. Equal seeds and inputs give equal outputs.
     pub fn new(config: &Config, me: PeerId, seed: u64) -> Self {
         Self {
-            view: View::new(me, config.leech, config.zone),
+            view: MemberView::new(me, config.leech, config.zone),
             links: BTreeMap::new(),
             isolated: BTreeMap::new(),
             accusations: BTreeMap::new(),
@@ -191,7 +191,7 @@ impl LocalTracker {
             has_many_reads: false,
             verify: config.verify,
             tasks: Tasks::default(),
-            coordinators: Coordinators::new(SourceLimits {
+            coordinators: CoordinatorTables::new(SourceLimits {
                 readers: config.source_readers.max(1),
             }),
             holders: Holders::default(),

@@ -4,7 +4,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
 use crate::file::ids::TaskId;
-use crate::load::priority::{Class, Priority};
+use crate::load::priority::{Priority, PriorityClass};
 use crate::protocol::message::Message;
 
 /// The least rate of a read that yields, in bytes per second. At this rate neither end takes it for silent.
@@ -46,7 +46,7 @@ impl LocalTracker {
     /// The source reads that yield at the moment, by task and lease, and the bytes per second that each may receive.
     pub fn read_limits(&self, now: Now) -> Vec<((TaskId, u64), u64)> {
         let downloads = &self.slots.downloads;
-        if !downloads.yields(now, Class::Background) {
+        if !downloads.yields(now, PriorityClass::Background) {
             return Vec::new();
         }
         let mut limits = Vec::new();

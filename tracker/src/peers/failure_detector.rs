@@ -78,7 +78,7 @@ pub(crate) enum PeerStatus {
 
 /// The result of a host check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum HostCheckResult {
     /// The driver has reported nothing. It may make no checks.
     Unknown,
     Up,
@@ -92,18 +92,18 @@ struct Silence {
     length: Duration,
     /// The length at which the host check was requested.
     checked: Option<Duration>,
-    host: Host,
+    host: HostCheckResult,
 }
 
 /// Pings without an answer.
 #[derive(Debug, Clone, Copy)]
-struct Pings {
+struct UnansweredPings {
     watched: Duration,
     next: Now,
 }
 
 #[derive(Debug, Default)]
-struct Peer {
+struct PeerLiveness {
     heard: Now,
     looked: Now,
     response: Estimate,
@@ -117,12 +117,12 @@ struct Peer {
     /// No request up to this time will be answered any more.
     caught_up: Option<Now>,
     pinged: Now,
-    pings: Option<Pings>,
+    pings: Option<UnansweredPings>,
     silence: Option<Silence>,
     last_pause: Duration,
 }
 
-impl Peer {
+impl PeerLiveness {
     fn distance(&self) -> Duration {
         self.quickest.unwrap_or_default().min(MAX_DISTANCE)
     }
@@ -139,7 +139,12 @@ impl Peer {
     }
 
     /// Counts the time since the last look. A new silence began no earlier than `since`.
-    fn watch(&mut self, now: Now, since: Now, answer_time: Duration) -> (&mut Pings, &mut Silence) {
+    fn watch(
+        &mut self,
+        now: Now,
+        since: Now,
+        answer_time: Duration,
+    ) -> (&mut UnansweredPings, &mut Silence) {
         let passed = now - std::mem::replace(&mut self.looked, now);
         if passed > SILENCE_TTL {
             (self.pings, self.silence) = (None, None);
@@ -150,14 +155,14 @@ impl Peer {
         if let Some(silence) = &mut self.silence {
             silence.length += passed.min(CHECK_TIME);
         }
-        let pings = Pings {
+        let pings = UnansweredPings {
             watched: Duration::ZERO,
             next: self.pinged.max(self.last_answer).max(since) + answer_time,
         };
         let silence = Silence {
             length: (now - since.max(self.heard)).min(PAUSED_AFTER.saturating_sub(CHECK_TIME)),
             checked: None,
-            host: Host::Unknown,
+            host: HostCheckResult::Unknown,
         };
         (
             self.pings.get_or_insert(pings),
@@ -169,7 +174,7 @@ impl Peer {
 /// How the peers of this node answer.
 #[derive(Debug, Default)]
 pub(crate) struct FailureDetector {
-    peers: BTreeMap<PeerId, Peer>,
+    peers: BTreeMap<PeerId, PeerLiveness>,
     /// How long answers usually wait in queues, here or elsewhere.
     delay: Estimate,
     /// How late this host's own timers are. That shows an overload before any answer does.
@@ -273,11 +278,11 @@ impl FailureDetector {
         let unreached = (checked + CHECK_TIME).max(meaningless);
         let drained = unreached.max(checked + FULL_QUEUE_TIME);
         let (paused_after, gone_after) = match silence.host {
-            Host::Unknown => (PAUSED_AFTER.max(meaningless), unreached),
-            Host::Up => (PAUSED_AFTER.max(meaningless), patience.max(meaningless * 2)),
-            Host::Silent if is_queue_full => (unreached.max(PAUSED_AFTER), drained),
-            Host::Silent => (unreached, drained),
-            Host::Refuses => (MAX_REFUSED_SILENCE, unreached.min(MAX_REFUSED_SILENCE)),
+            HostCheckResult::Unknown => (PAUSED_AFTER.max(meaningless), unreached),
+            HostCheckResult::Up => (PAUSED_AFTER.max(meaningless), patience.max(meaningless * 2)),
+            HostCheckResult::Silent if is_queue_full => (unreached.max(PAUSED_AFTER), drained),
+            HostCheckResult::Silent => (unreached, drained),
+            HostCheckResult::Refuses => (MAX_REFUSED_SILENCE, unreached.min(MAX_REFUSED_SILENCE)),
         };
         let is_deaf = pings.watched >= (meaningless * 2).clamp(MIN_WAIT, MAX_WAIT);
         if silence.length >= gone_after || is_deaf {
@@ -291,7 +296,11 @@ impl FailureDetector {
 
     /// Whether the host checks of `peer` and of another are both late. They probably wait in this host's own queue.
     fn is_one_of_several_silent(&self, now: Now, peer: &PeerId) -> bool {
-        let is_silent = |known: &Peer| known.silence.is_some_and(|it| it.host == Host::Silent);
+        let is_silent = |known: &PeerLiveness| {
+            known
+                .silence
+                .is_some_and(|it| it.host == HostCheckResult::Silent)
+        };
         let mut others = self.peers.iter().filter(|(id, _)| *id != peer);
         self.peers.get(peer).is_some_and(is_silent)
             && others.any(|(_, known)| is_silent(known) && now - known.looked < PAUSED_AFTER)
@@ -300,7 +309,8 @@ impl FailureDetector {
     /// Makes a record for `peer` if there is room.
     fn enter(&mut self, now: Now, peer: PeerId) {
         if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&peer) {
-            let is_awaited = |it: &Peer| it.pings.is_some() && now - it.looked <= SILENCE_TTL;
+            let is_awaited =
+                |it: &PeerLiveness| it.pings.is_some() && now - it.looked <= SILENCE_TTL;
             self.peers.retain(|_, known| is_awaited(known));
             self.to_check.retain(|id| self.peers.contains_key(id));
         }
@@ -343,7 +353,7 @@ impl FailureDetector {
     /// Records the acknowledgement of an inventory, if that was a ping.
     pub(crate) fn handle_noted(&mut self, now: Now, peer: &PeerId, request: u64) {
         let sent = Now::from_micros(request >> 1);
-        let is_news = |known: &Peer| sent <= known.pinged && Some(sent) > known.answered;
+        let is_news = |known: &PeerLiveness| sent <= known.pinged && Some(sent) > known.answered;
         if request.is_multiple_of(2) && self.peers.get(peer).is_some_and(is_news) {
             self.note_answers_up_to(now, peer, sent);
         }
@@ -355,7 +365,7 @@ impl FailureDetector {
     }
 
     /// Records the result of a host check.
-    pub(crate) fn note_host(&mut self, peer: &PeerId, host: Host) {
+    pub(crate) fn note_host(&mut self, peer: &PeerId, host: HostCheckResult) {
         if let Some(silence) = self.peers.get_mut(peer).and_then(|it| it.silence.as_mut()) {
             silence.host = host;
         }
@@ -367,7 +377,11 @@ impl FailureDetector {
             return;
         };
         known.heard = now;
-        if let Some(silence) = known.silence.take().filter(|it| it.host == Host::Up) {
+        if let Some(silence) = known
+            .silence
+            .take()
+            .filter(|it| it.host == HostCheckResult::Up)
+        {
             let pause = silence.length + (now - known.looked);
             if (PAUSED_AFTER..=MAX_PATIENCE).contains(&pause) {
                 known.last_pause = pause;

@@ -10,7 +10,7 @@ use dfnode_gossip::{Event, EventKind, PeerId};
 
 use crate::file::ids::{TaskId, VersionId};
 use crate::file::meta::Meta;
-use crate::peers::membership::View;
+use crate::peers::membership::MemberView;
 use crate::peers::preferred::distance;
 use crate::protocol::event_bodies::{Length, Progress};
 
@@ -64,14 +64,18 @@ impl Holders {
     fn claims<'a>(
         &'a self,
         task: &TaskId,
-        view: &'a View,
+        view: &'a MemberView,
     ) -> impl Iterator<Item = &'a HolderEvent> + use<'a> {
         let claims = self.by_task.get(task).into_iter().flatten();
         claims.filter(|claim| view.contains(&claim.origin))
     }
 
     /// The members that hold all of a task.
-    pub(crate) fn of(&self, task: &TaskId, view: &View) -> impl Iterator<Item = PeerId> + use<> {
+    pub(crate) fn of(
+        &self,
+        task: &TaskId,
+        view: &MemberView,
+    ) -> impl Iterator<Item = PeerId> + use<> {
         let complete = self
             .claims(task, view)
             .filter(|it| it.quarters == Progress::COMPLETE);
@@ -87,7 +91,7 @@ impl Holders {
         &self,
         task: &TaskId,
         version: Option<VersionId>,
-        view: &View,
+        view: &MemberView,
     ) -> Vec<PeerId> {
         let is_useful = |claim: &&HolderEvent| {
             version.is_none_or(|it| it == claim.version) && !view.is_far(&claim.origin)
@@ -106,7 +110,7 @@ impl Holders {
     }
 
     /// Records an event, which replaces its origin's last one of that kind.
-    pub(crate) fn hear(&mut self, event: &Event, view: &View) {
+    pub(crate) fn hear(&mut self, event: &Event, view: &MemberView) {
         let task = TaskId::from_bytes(*event.subject.as_bytes());
         self.remove(&task, &event.origin, event.kind);
         let Some(claim) = HolderEvent::of(event) else {
@@ -158,8 +162,8 @@ mod tests {
     }
 
     /// A view with the given members.
-    fn view(numbers: impl IntoIterator<Item = u8>) -> View {
-        let mut view = View::new(peer(0), false, Zone::default());
+    fn view(numbers: impl IntoIterator<Item = u8>) -> MemberView {
+        let mut view = MemberView::new(peer(0), false, Zone::default());
         for number in numbers {
             view.up(&Member {
                 peer: peer(number),

@@ -17,7 +17,7 @@ pub(crate) type PeerPrefix = [u8; 8];
 
 /// The live members, this node included.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct MemberView {
     me: PeerId,
     leech: bool,
     zone: Zone,
@@ -34,7 +34,7 @@ struct KnownMember {
     zone: Zone,
 }
 
-impl View {
+impl MemberView {
     pub(crate) const fn new(me: PeerId, leech: bool, zone: Zone) -> Self {
         Self {
             me,
@@ -260,8 +260,8 @@ mod tests {
         PeerId::from_bytes(*blake3::hash(&[seed]).as_bytes())
     }
 
-    fn view(me: u8, others: impl IntoIterator<Item = u8>) -> View {
-        let mut view = View::new(peer(me), false, Zone::default());
+    fn view(me: u8, others: impl IntoIterator<Item = u8>) -> MemberView {
+        let mut view = MemberView::new(peer(me), false, Zone::default());
         for other in others {
             view.members.insert(
                 peer(other),

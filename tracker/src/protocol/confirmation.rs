@@ -6,7 +6,7 @@ use dfnode_gossip::Now;
 use serde::{Deserialize, Serialize};
 
 use crate::file::ids::{TaskId, VersionId};
-use crate::file::version_rule::{Evidence, Moment, Reply};
+use crate::file::version_rule::{ConfirmationEvidence, Moment, Reply};
 use crate::protocol::message::millis;
 
 /// Precedes a `Welcome` that names a version. See [`LocalTracker::confirmation`](crate::LocalTracker::confirmation).
@@ -38,7 +38,7 @@ impl Confirmation {
     pub(crate) fn new(
         now: Now,
         task: TaskId,
-        evidence: &Evidence,
+        evidence: &ConfirmationEvidence,
         anchor: RegistrationTime,
     ) -> Self {
         let offset = |moment: Moment| moment.offset_from(anchor.at.into());
@@ -54,7 +54,7 @@ impl Confirmation {
     }
 
     /// The evidence on the receiver's clock. `sent` is when it sent the registration, if it remembers that.
-    pub(crate) fn evidence(&self, now: Now, sent: Option<Now>) -> Evidence {
+    pub(crate) fn evidence(&self, now: Now, sent: Option<Now>) -> ConfirmationEvidence {
         let now = Moment::from(now);
         let sent = sent.map_or(Moment::UNKNOWN, Moment::from);
         let moment = |offset| sent.shifted(offset).min(now);
@@ -62,7 +62,7 @@ impl Confirmation {
             asked: moment(asked),
             lifetime: Duration::from_millis(lifetime),
         });
-        Evidence {
+        ConfirmationEvidence {
             version: self.version,
             earliest: moment(self.earliest_us),
             latest: now.shifted(self.latest_us.min(0)),
@@ -85,7 +85,8 @@ mod tests {
             asked: at(1001).into(),
             lifetime: Duration::ZERO,
         };
-        let evidence = Evidence::of_reply(VersionId::from_bytes([1; 32]), reply, at(1002));
+        let evidence =
+            ConfirmationEvidence::of_reply(VersionId::from_bytes([1; 32]), reply, at(1002));
         let anchor = RegistrationTime {
             request: 1,
             at: at(1000),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::Session;
+use super::SwarmSession;
 use super::counts::RARE;
 use super::neighbour::HandshakeState;
 use crate::context::Context;
@@ -39,7 +39,7 @@ const MAX_UNADVERTISED: u32 = 64;
 const ENOUGH: usize = 6;
 const RATED_AFTER: Duration = Duration::from_millis(400);
 
-impl Session {
+impl SwarmSession {
     /// Handles a `Have`. Returns `false` if it contains invalid blocks.
     pub(crate) fn handle_have(&mut self, cx: &mut Context<'_>, from: PeerId, have: &Have) -> bool {
         if self.meta.as_ref().map(|meta| meta.version) != Some(have.version) {

@@ -8,7 +8,7 @@ use dfnode_gossip::Now;
 
 use super::neighbour::Neighbour;
 use super::transfer_timeout::TransferTimeout;
-use super::{QUIET, RESPONSE_TIMEOUT, Session};
+use super::{QUIET, RESPONSE_TIMEOUT, SwarmSession};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::BlockIndex;
@@ -22,7 +22,7 @@ const MANY_BLOCKS: usize = 32;
 /// A neighbour that has a wanted block offers it within this time, or is found to be silent.
 const TURN_TIME: Duration = Duration::from_millis(1500);
 
-impl Session {
+impl SwarmSession {
     /// The blocks held by neighbours presumed alive. A downloading neighbour sends messages constantly, so it is
     /// excluded when quiet. The others get explicit liveness checks.
     pub(crate) fn nearby(&self, now: Now) -> BlockSet {

@@ -16,11 +16,11 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::neighbour::{HandshakeState, Neighbour};
-use super::{BACKGROUND_PATIENCE, QUIET, Session};
+use super::{BACKGROUND_PATIENCE, QUIET, SwarmSession};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::BlockIndex;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 use crate::protocol::message::{Border, Message, PeerRef};
 use crate::rng::Rng;
 
@@ -88,10 +88,10 @@ impl ZoneGateway {
     }
 }
 
-const fn starved_after(class: Class) -> Duration {
+const fn starved_after(class: PriorityClass) -> Duration {
     match class {
-        Class::Foreground => STARVED,
-        Class::Background => BACKGROUND_PATIENCE,
+        PriorityClass::Foreground => STARVED,
+        PriorityClass::Background => BACKGROUND_PATIENCE,
     }
 }
 
@@ -114,7 +114,7 @@ fn zone_score(block: BlockIndex, zone: Zone) -> u64 {
         .fold(Rng::new(block.0.into()).draw(), mix)
 }
 
-impl Session {
+impl SwarmSession {
     /// Applies the coordinator's gateway assignment.
     pub(crate) fn handle_border(&mut self, cx: &mut Context<'_>, border: &Border) {
         let me = cx.view.me();

@@ -6,7 +6,7 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::{RESPONSE_TIMEOUT, Session};
+use super::{RESPONSE_TIMEOUT, SwarmSession};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::digest_ledger::{BadBatch, BatchIndex};
@@ -23,7 +23,7 @@ pub(super) struct DigestRequests {
     again: Option<Now>,
 }
 
-impl Session {
+impl SwarmSession {
     pub(crate) fn handle_batches(
         &mut self,
         cx: &mut Context<'_>,

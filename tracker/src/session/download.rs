@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::{IDLE_TIMEOUT, Session, runs};
+use super::{IDLE_TIMEOUT, SwarmSession, runs};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
@@ -37,7 +37,7 @@ pub(super) struct BlockRequest {
     pub(super) has_arrived: bool,
 }
 
-impl Session {
+impl SwarmSession {
     pub(crate) fn handle_offer(&mut self, cx: &mut Context<'_>, from: PeerId, offer: &UploadOffer) {
         let decline = |reason| {
             Message::Decline(Decline {

@@ -5,11 +5,11 @@ use dfnode_gossip::{Now, PeerId};
 use super::concurrency::Baseline;
 use super::neighbour::{HandshakeState, Neighbour};
 use super::upload::abort_uploads;
-use super::{MAX_NEIGHBOURS, Session};
+use super::{MAX_NEIGHBOURS, SwarmSession};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::digest_ledger::BatchIndex;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 use crate::output::Output;
 use crate::protocol::block_set_encoding::Holds;
 use crate::protocol::message::{Hello, Message, PeerRef};
@@ -19,7 +19,7 @@ const FEW_BATCHES: usize = 2;
 /// Maximum number of peers remembered as unreachable.
 const MAX_UNREACHED: usize = 4 * MAX_NEIGHBOURS;
 
-impl Session {
+impl SwarmSession {
     /// Adds `peers` as neighbours, dialling them if necessary.
     pub(crate) fn add_neighbours(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         for named in peers {
@@ -183,11 +183,11 @@ impl Session {
         known.same_version = same;
         known.start = known.start.filter(|_| same);
         known.wants = hello.wants;
-        let classes = (known.class(), Class::at(hops));
+        let classes = (known.class(), PriorityClass::at(hops));
         known.hops = hops;
         let uploads = &mut cx.slots.uploads;
         uploads.reclassify(self.task, classes, known.uploads.len());
-        self.has_met_background |= known.class() == Class::Background;
+        self.has_met_background |= known.class() == PriorityClass::Background;
         known.last_heard = now;
         known.asked = None;
         known.silent = false;

@@ -9,14 +9,14 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::Session;
+use super::SwarmSession;
 use crate::context::Context;
 use crate::file::ids::BlockIndex;
 
 /// Requests may be ahead of the payments by one second's bytes divided by this, which covers the wait for an offer.
 const LEADS_PER_SEC: u64 = 4;
 
-impl Session {
+impl SwarmSession {
     /// The download limit in bytes per second, if there is one.
     pub(super) fn download_limit(&self) -> Option<u64> {
         let rate = self.limit?.bytes_per_sec;

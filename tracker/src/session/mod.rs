@@ -46,7 +46,7 @@ use crate::file::blocks::BlockSet;
 use crate::file::digest_ledger::Ledger;
 use crate::file::ids::{BlockIndex, TaskId};
 use crate::file::meta::Meta;
-use crate::file::wanted_ranges::{Part, Scope};
+use crate::file::wanted_ranges::{Part, WantedBytes};
 use crate::file::window::Window;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{Output, TaskEvent};
@@ -82,12 +82,12 @@ const STRAGGLING_BLOCKS: u32 = 10;
     clippy::struct_excessive_bools,
     reason = "the flags are independent, not states of one machine"
 )]
-pub(crate) struct Session {
+pub(crate) struct SwarmSession {
     task: TaskId,
     pub(crate) meta: Option<Meta>,
     pub(crate) have: BlockSet,
     pub(crate) wants: bool,
-    pub(crate) scope: Scope,
+    pub(crate) scope: WantedBytes,
     /// The blocks that local callers do not want.
     pub(crate) outside: BlockSet,
     /// Present while this node cannot store the file.
@@ -151,14 +151,14 @@ pub(crate) struct Session {
     gateway: ZoneGateway,
 }
 
-impl Session {
+impl SwarmSession {
     pub(crate) fn new(task: TaskId, now: Now) -> Self {
         Self {
             task,
             meta: None,
             have: BlockSet::new(),
             wants: false,
-            scope: Scope::Whole,
+            scope: WantedBytes::Whole,
             outside: BlockSet::new(),
             window: None,
             ledger: Ledger::default(),
@@ -241,7 +241,7 @@ impl Session {
     /// Adds a caller's part, or the whole file for `None`. The first caller resets the scope.
     pub(crate) fn want_part(&mut self, part: Option<Part>, is_first: bool) {
         if is_first {
-            self.scope = Scope::Parts(Vec::new());
+            self.scope = WantedBytes::Parts(Vec::new());
         }
         self.scope.add(part);
         self.apply_scope();
@@ -511,7 +511,7 @@ mod tests {
     #[test]
     fn a_caught_up_node_waits_for_the_source() {
         let version = VersionId::derive("etag", b"1");
-        let mut session = Session::new(TaskId::from_bytes([7; 32]), Now::from_micros(0));
+        let mut session = SwarmSession::new(TaskId::from_bytes([7; 32]), Now::from_micros(0));
         session.meta = Some(Meta {
             version,
             layout: Layout::of_length(100_000_000).unwrap(),
@@ -529,7 +529,7 @@ mod tests {
             digests: vec![BlockDigest::of(b"a"); 16],
             signature: Vec::new(),
         });
-        let after = |blocks: u32, session: &mut Session| {
+        let after = |blocks: u32, session: &mut SwarmSession| {
             session.have = BlockSet::all(blocks);
             session.waits_for_source()
         };

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::digest_ledger::BatchIndex;
 use crate::file::ids::{BlockIndex, VersionId};
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 use crate::protocol::message::DeclineReason;
 
 /// The progress of the `Hello` exchange.
@@ -145,8 +145,8 @@ impl Neighbour {
     }
 
     /// The class of our uploads to it.
-    pub(super) const fn class(&self) -> Class {
-        Class::at(self.hops)
+    pub(super) const fn class(&self) -> PriorityClass {
+        PriorityClass::at(self.hops)
     }
 
     pub(super) fn spoke_within(&self, now: Now, time: Duration) -> bool {

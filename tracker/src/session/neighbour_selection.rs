@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::availability::ENOUGH_NEIGHBOURS;
-use super::{MAX_NEIGHBOURS, RESPONSE_TIMEOUT, Session};
+use super::{MAX_NEIGHBOURS, RESPONSE_TIMEOUT, SwarmSession};
 use crate::context::Context;
 use crate::peers::preferred::{FEW_PREFERRED_PEERS, LONG_FILE_BYTES};
 use crate::protocol::message::{MAX_PEERS_NAMED, PeerRef};
@@ -22,7 +22,7 @@ const FIRST_NEIGHBOURS: usize = 2;
 /// A download that has few neighbours after this time will not get them from the host's preferred set.
 const PREFERRED_WAIT: Duration = Duration::from_secs(1);
 
-impl Session {
+impl SwarmSession {
     /// Greets those of `peers` that are worth it. The first is a holder of missing blocks, if there is one.
     pub(crate) fn choose_neighbours(&mut self, cx: &mut Context<'_>, peers: &[PeerRef]) {
         let is_new = |named: &&PeerRef| !self.peers.contains_key(&named.peer);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 
 use super::neighbour::Neighbour;
-use super::{QUIET, Session, TICK};
+use super::{QUIET, SwarmSession, TICK};
 use crate::context::Context;
 use crate::protocol::message::Message;
 
@@ -22,7 +22,7 @@ const SLOW_HOLDER_REQUESTS: u32 = 2;
 /// Beyond those, it leaves this many slots to a faster holder.
 const SLOTS_FOR_FASTER: usize = 2;
 
-impl Session {
+impl SwarmSession {
     /// How many more block downloads may start.
     ///
     /// A reader downloads less from peers, so that with n readers its source stream gets 1/n of its bandwidth. A reader

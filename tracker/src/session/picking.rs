@@ -8,7 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::concurrency::MANY_PARTNERS;
 use super::counts::RARE;
 use super::neighbour::Neighbour;
-use super::{QUIET, Session, front_due};
+use super::{QUIET, SwarmSession, front_due};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::BlockIndex;
@@ -26,7 +26,7 @@ const BACKLOG_BLOCKS: usize = 64;
 /// The limit on urgent blocks. The oldest gives way.
 const MAX_URGENT_BLOCKS: usize = 24;
 
-impl Session {
+impl SwarmSession {
     /// Has `block` requested before all others.
     pub(crate) fn hasten(&mut self, block: BlockIndex) {
         self.urgent

@@ -3,13 +3,13 @@
 use dfnode_gossip::Now;
 
 use super::concurrency::Baseline;
-use super::{BACKGROUND_PATIENCE, Session};
+use super::{BACKGROUND_PATIENCE, SwarmSession};
 use crate::context::Context;
-use crate::load::priority::{Class, NOBODY_WAITS};
+use crate::load::priority::{NOBODY_WAITS, PriorityClass};
 
-impl Session {
-    pub(crate) const fn class(&self) -> Class {
-        Class::at(self.hops)
+impl SwarmSession {
+    pub(crate) const fn class(&self) -> PriorityClass {
+        PriorityClass::at(self.hops)
     }
 
     /// The last block's arrival, or a later time while this node itself holds the download back.
@@ -27,7 +27,7 @@ impl Session {
         if hops == self.hops {
             return;
         }
-        let old = Class::at(std::mem::replace(&mut self.hops, hops));
+        let old = PriorityClass::at(std::mem::replace(&mut self.hops, hops));
         self.resend_hello(cx);
         if old == self.class() {
             return;

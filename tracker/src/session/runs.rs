@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use dfnode_gossip::PeerId;
 
-use super::Session;
+use super::SwarmSession;
 use super::concurrency::MANY_PARTNERS;
 use crate::context::Context;
 use crate::file::ids::BlockIndex;
 use crate::load::slots::SlotPool;
-use crate::source_read::Signing;
+use crate::source_read::SigningPolicy;
 
 /// The bits of an offer's id that number the offers. The others hold the length of the run, less one.
 const SERIAL_BITS: u32 = 27;
@@ -57,7 +57,7 @@ fn blocks_at(excess: u64, block_bytes: u32, most_bytes: u64) -> u32 {
     u32::try_from(blocks).map_or(MAX_RUN_BLOCKS, |blocks| blocks.clamp(1, MAX_RUN_BLOCKS))
 }
 
-impl Session {
+impl SwarmSession {
     /// The longest run that this node exchanges with `peer` in the direction of `slots`.
     pub(super) fn run_blocks(&self, cx: &Context<'_>, slots: &SlotPool, peer: &PeerId) -> u32 {
         if self.is_far(peer) {
@@ -92,14 +92,14 @@ impl Session {
     }
 
     /// How a read of the source gathers its blocks.
-    pub(crate) fn signing(&self, cx: &Context<'_>) -> Signing {
+    pub(crate) fn signing(&self, cx: &Context<'_>) -> SigningPolicy {
         let run = self.run_blocks_at(cx, cx.slots.uploads.total_rate(cx.now), u64::MAX);
         let others = if run > 1 {
             cx.slots.busy_besides(cx.now, &self.task)
         } else {
             0
         };
-        Signing::new(self.have.len(), run, GATHER_TIME * others)
+        SigningPolicy::new(self.have.len(), run, GATHER_TIME * others)
     }
 
     /// Adapts this task's limit and the host's slots to the round trip and the current rate.

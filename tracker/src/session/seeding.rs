@@ -6,22 +6,22 @@
 
 use std::time::Duration;
 
-use super::Session;
+use super::SwarmSession;
 use super::concurrency::MANY_PARTNERS;
 use crate::context::Context;
 use crate::file::ids::BlockIndex;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 
 /// After an offer of a block that no neighbour has, further ones are expected for this long.
 const SEEDING_TIME: Duration = Duration::from_millis(100);
 
-impl Session {
+impl SwarmSession {
     /// Whether to hold back an offer that suggests `suggested`, because neighbours can supply each other while this host has
     /// new blocks of any file to pass on. The task keeps one upload.
     pub(super) fn yields_to_new_blocks(
         &self,
         cx: &mut Context<'_>,
-        class: Class,
+        class: PriorityClass,
         suggested: &[BlockIndex],
     ) -> bool {
         let is_short = self

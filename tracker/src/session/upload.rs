@@ -7,10 +7,10 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::concurrency::FEW_TRANSFERS;
 use super::neighbour::{Neighbour, Upload};
-use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, Session, runs};
+use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, SwarmSession, runs};
 use crate::context::Context;
 use crate::file::ids::{BlockIndex, TaskId};
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 use crate::output::Output;
 use crate::protocol::message::{Cancel, DeclineReason, Message, UploadOffer, Want};
 
@@ -28,16 +28,16 @@ const SUGGESTED: usize = 4;
 /// The number of blocks from which they are chosen.
 const MAX_CANDIDATES: usize = 256;
 
-impl Session {
+impl SwarmSession {
     /// Offers uploads while there are free slots and somebody to offer to.
     pub(crate) fn offer(&mut self, cx: &mut Context<'_>) {
-        self.offer_to(cx, Class::Foreground);
+        self.offer_to(cx, PriorityClass::Foreground);
         if self.has_met_background {
-            self.offer_to(cx, Class::Background);
+            self.offer_to(cx, PriorityClass::Background);
         }
     }
 
-    fn offer_to(&mut self, cx: &mut Context<'_>, class: Class) {
+    fn offer_to(&mut self, cx: &mut Context<'_>, class: PriorityClass) {
         // Fast path: this runs for every message, and usually no slot is free.
         if cx.slots.uploads.free(cx.now, &self.task, class) == 0
             || cx.view.leech()
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// Picks the neighbour for the next offer: the one furthest behind among those with the fewest uploads from us.
-    fn most_behind(&self, cx: &mut Context<'_>, class: Class) -> Option<PeerId> {
+    fn most_behind(&self, cx: &mut Context<'_>, class: PriorityClass) -> Option<PeerId> {
         let across = self.uploads_across() > 0;
         let most = cx
             .slots
@@ -196,7 +196,7 @@ impl Session {
         };
         // A partial or background download has few blocks regardless of link speed.
         self.concurrency.weak = self.wants
-            && self.class() == Class::Foreground
+            && self.class() == PriorityClass::Foreground
             && self.scope.parts().is_empty()
             && self.window.is_none()
             && self.peers.values().any(shows_weakness);
@@ -391,7 +391,7 @@ impl Session {
             let class = self
                 .peers
                 .get(&to)
-                .map_or(Class::Foreground, Neighbour::class);
+                .map_or(PriorityClass::Foreground, Neighbour::class);
             cx.slots
                 .uploads
                 .note_moved(cx.now, class, self.bytes_of(block));
@@ -509,7 +509,7 @@ mod tests {
     #[test]
     fn losing_partners_does_not_lower_concurrency() {
         let now = Now::from_micros(0);
-        let mut session = Session::new(TaskId::from_bytes([7; 32]), now);
+        let mut session = SwarmSession::new(TaskId::from_bytes([7; 32]), now);
         session.concurrency.partners = 30;
         session.update_rates(now);
         assert_eq!(session.max_transfers(), 20);

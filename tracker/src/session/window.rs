@@ -9,7 +9,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::cross_zone::gateway_score;
 use super::neighbour::{HandshakeState, Neighbour};
-use super::{Session, front_due};
+use super::{SwarmSession, front_due};
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::BlockIndex;
@@ -29,7 +29,7 @@ const IDLE_TICK_COST: u32 = 3;
 const MAX_IDLE_COUNT: u32 = 6 * IDLE_TICK_COST;
 const LAGGARD_TIME: Duration = Duration::from_secs(5);
 
-impl Session {
+impl SwarmSession {
     /// Opens an empty window. Of the held blocks, only the `stored` ones remain.
     pub(crate) fn open_window(&mut self, cx: &mut Context<'_>, stored: &BlockSet) {
         self.have = self.have.iter_matching([stored], []).collect();

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId, Zone};
 
-use super::Session;
+use super::SwarmSession;
 use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::layout::Layout;
 
-impl Session {
+impl SwarmSession {
     /// Whether this node is the first of its zone's gateways that downloads, and passes blocks on.
     pub(crate) fn leads_its_zone(&self, cx: &Context<'_>) -> bool {
         let mut gateways = (self.gateway.gateways.iter()).filter(|it| !cx.view.is_leech(it));

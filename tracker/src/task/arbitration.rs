@@ -18,7 +18,7 @@ use crate::file::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::file::meta::{Meta, SourceFailure};
 use crate::output::{TaskFailure, Verdict};
 use crate::protocol::message::{Extent, Lease};
-use crate::source_read::{Purpose, Unsigned};
+use crate::source_read::{ReadPurpose, UnsignedDigests};
 
 /// Maximum number of signers sampled.
 const MAX_SAMPLES: usize = 8;
@@ -28,7 +28,7 @@ const MAX_SAMPLES: usize = 8;
 /// Only a finished comparison is conclusive, so an interrupted one restarts at the next digest mismatch.
 #[derive(Debug, Default)]
 pub(super) struct Dispute {
-    stage: Stage,
+    stage: DisputeStage,
     /// The runs left in this stage. They are read sequentially, because the source may limit requests.
     runs: VecDeque<Range<u32>>,
     compared: BlockSet,
@@ -42,12 +42,12 @@ pub(super) struct Dispute {
 
 impl Dispute {
     pub(super) fn is_untouched(&self) -> bool {
-        self.stage == Stage::Untouched
+        self.stage == DisputeStage::Untouched
     }
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum DisputeStage {
     /// Nothing was compared.
     #[default]
     Untouched,
@@ -67,7 +67,7 @@ impl Task {
             self.fail(cx, TaskFailure::WrongDigest);
             return;
         };
-        if self.dispute.stage == Stage::Whole {
+        if self.dispute.stage == DisputeStage::Whole {
             self.fail(cx, TaskFailure::WrongDigest);
             return;
         }
@@ -77,9 +77,9 @@ impl Task {
         let may_be_mended = is_named && self.dispute.fresh_blocks < self.session.have.len();
         if signed.is_empty() && !may_be_mended {
             self.fail(cx, TaskFailure::WrongDigest);
-        } else if self.dispute.stage == Stage::Untouched && meta.ranges {
+        } else if self.dispute.stage == DisputeStage::Untouched && meta.ranges {
             let samples = samples(cx, signed);
-            self.enter_stage(cx, Stage::Samples, samples);
+            self.enter_stage(cx, DisputeStage::Samples, samples);
         } else {
             self.compare_whole(cx, &meta);
         }
@@ -98,10 +98,19 @@ impl Task {
 
     fn compare_whole(&mut self, cx: &mut Context<'_>, meta: &Meta) {
         let blocks = meta.layout.blocks().unwrap_or(0);
-        self.enter_stage(cx, Stage::Whole, std::iter::once(0..blocks).collect());
+        self.enter_stage(
+            cx,
+            DisputeStage::Whole,
+            std::iter::once(0..blocks).collect(),
+        );
     }
 
-    fn enter_stage(&mut self, cx: &mut Context<'_>, stage: Stage, runs: VecDeque<Range<u32>>) {
+    fn enter_stage(
+        &mut self,
+        cx: &mut Context<'_>,
+        stage: DisputeStage,
+        runs: VecDeque<Range<u32>>,
+    ) {
         self.dispute.stage = stage;
         self.dispute.has_found = false;
         self.dispute.runs = runs;
@@ -116,11 +125,11 @@ impl Task {
         if let Some(run) = self.dispute.runs.pop_front() {
             let id = cx.rng.draw() | 1;
             let extent = Extent::Blocks { meta, run };
-            self.begin_read(cx, &Lease { id, extent }, Purpose::Arbitration);
+            self.begin_read(cx, &Lease { id, extent }, ReadPurpose::Arbitration);
             return;
         }
         match (self.dispute.stage, self.dispute.has_found) {
-            (Stage::Samples, true) => {
+            (DisputeStage::Samples, true) => {
                 let mut theirs = BlockSet::new();
                 for (signer, blocks) in self.signed_by_others(cx) {
                     if self.dispute.suspects.contains(&signer) {
@@ -128,12 +137,12 @@ impl Task {
                     }
                 }
                 theirs.subtract(&self.dispute.compared);
-                self.enter_stage(cx, Stage::Suspects, theirs.runs().into());
+                self.enter_stage(cx, DisputeStage::Suspects, theirs.runs().into());
             }
-            (Stage::Samples, false) => self.compare_whole(cx, &meta),
-            (Stage::Whole, false) => self.fail(cx, TaskFailure::WrongDigest),
+            (DisputeStage::Samples, false) => self.compare_whole(cx, &meta),
+            (DisputeStage::Whole, false) => self.fail(cx, TaskFailure::WrongDigest),
             // `Untouched` means that a block was lost in the meantime, so the compared data may have changed.
-            (Stage::Suspects | Stage::Untouched, _) | (Stage::Whole, true) => {
+            (DisputeStage::Suspects | DisputeStage::Untouched, _) | (DisputeStage::Whole, true) => {
                 self.complete_emitted = false;
             }
         }
@@ -145,7 +154,7 @@ impl Task {
             failure,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. }
         );
-        if passes && self.dispute.stage == Stage::Samples {
+        if passes && self.dispute.stage == DisputeStage::Samples {
             // Skip this sample.
             self.compare_next(cx);
             return;
@@ -169,7 +178,7 @@ impl Task {
         block: BlockIndex,
         digest: BlockDigest,
         version: VersionId,
-    ) -> (Verdict, Option<Unsigned>) {
+    ) -> (Verdict, Option<UnsignedDigests>) {
         self.dispute.compared.insert(block);
         if self.session.ledger.digest(block) != Some(digest) {
             self.dispute.has_found = true;
@@ -198,7 +207,7 @@ impl Task {
         block: BlockIndex,
         digest: BlockDigest,
         version: VersionId,
-    ) -> (Verdict, Option<Unsigned>) {
+    ) -> (Verdict, Option<UnsignedDigests>) {
         if let Some(signer) = self
             .session
             .ledger

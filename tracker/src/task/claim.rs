@@ -16,7 +16,7 @@ use super::{DownloadRequest, Task};
 use crate::context::Context;
 use crate::output::Output;
 use crate::protocol::message::{Extent, Lease};
-use crate::source_read::{Purpose, Read};
+use crate::source_read::{Read, ReadPurpose};
 
 impl Task {
     /// Registers a new task on behalf of a caller that is yet to come.
@@ -47,7 +47,7 @@ impl Task {
         match lease {
             Some(lease) if lease.extent == Extent::Probe && self.is_only_claimed() => {
                 self.claim = Some(ClaimState::Granted(lease.id));
-                let read = Read::new(lease, Purpose::Leased, cx.now, cx.multiplier());
+                let read = Read::new(lease, ReadPurpose::Leased, cx.now, cx.multiplier());
                 self.reads.insert(read.lease.id, read);
                 None
             }

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::file::meta::Meta;
-use crate::file::version_rule::{Evidence, Knowledge, Moment, Reply};
+use crate::file::version_rule::{ConfirmationEvidence, Moment, Reply, SourceKnowledge};
 use crate::protocol::message::SignedBatch;
 use crate::protocol::rate_limit::RateLimit;
 
@@ -20,10 +20,10 @@ pub(crate) struct CompactTask {
     /// Each batch's signer, first block, digests and signature.
     batches: Vec<(PeerId, BlockIndex, Vec<BlockDigest>, Vec<u8>)>,
     /// The knowledge without its newest evidence, which is stored separately below.
-    knowledge: Knowledge,
-    newest: Option<(Version, Moment, Moment, Option<Reply>)>,
-    authorized: Option<Version>,
-    outdated: Option<Version>,
+    knowledge: SourceKnowledge,
+    newest: Option<(CompactVersion, Moment, Moment, Option<Reply>)>,
+    authorized: Option<CompactVersion>,
+    outdated: Option<CompactVersion>,
     announcing: AnnouncementState,
     limit: Option<RateLimit>,
     last_gain_micros: u64,
@@ -31,7 +31,7 @@ pub(crate) struct CompactTask {
 
 /// A version id, which takes one byte if it is the task's own.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Version(Option<VersionId>);
+struct CompactVersion(Option<VersionId>);
 
 impl Task {
     /// Ends the session of a task that nobody here or among its neighbours uses, and returns its compact form.
@@ -46,7 +46,7 @@ impl Task {
         let batches = batches.cloned();
         let batches = batches.map(|one| (one.signer, one.first, one.digests, one.signature));
         let own = meta.version;
-        let short = |version| Version((version != own).then_some(version));
+        let short = |version| CompactVersion((version != own).then_some(version));
         let newest = self.knowledge.newest();
         let compacted = CompactTask {
             meta,
@@ -70,7 +70,7 @@ impl Compact for Task {
 
     fn expand(id: TaskId, compacted: CompactTask, (): &()) -> Self {
         let version = compacted.meta.version;
-        let long = |short: Version| short.0.unwrap_or(version);
+        let long = |short: CompactVersion| short.0.unwrap_or(version);
         let mut task = Self::new(id, Now::from_micros(compacted.last_gain_micros));
         for (signer, first, digests, signature) in compacted.batches {
             task.session.enter_own(SignedBatch {
@@ -84,7 +84,7 @@ impl Compact for Task {
         task.session.have = BlockSet::all(compacted.meta.layout.blocks().unwrap_or(0));
         task.session.meta = Some(compacted.meta);
         task.session.limit = compacted.limit;
-        let evidence = |(version, earliest, latest, reply)| Evidence {
+        let evidence = |(version, earliest, latest, reply)| ConfirmationEvidence {
             version: long(version),
             earliest,
             latest,

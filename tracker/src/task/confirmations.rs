@@ -18,11 +18,11 @@ use super::Task;
 use crate::context::Context;
 use crate::file::ids::VersionId;
 use crate::file::meta::{Freshness, Meta, SourceFailure};
-use crate::file::version_rule::{Evidence, Moment, Need, Reply, Ruling};
+use crate::file::version_rule::{ConfirmationEvidence, Moment, Need, Reply, Ruling};
 use crate::output::{TaskEvent, TaskFailure};
 use crate::protocol::confirmation::{Confirmation, RegistrationTime};
 use crate::protocol::message::{Extent, Lease, millis};
-use crate::source_read::{Purpose, Read};
+use crate::source_read::{Read, ReadPurpose};
 use crate::source_retries::NO_BYTE_TIMEOUT;
 use crate::task::DownloadRequest;
 
@@ -41,7 +41,7 @@ pub(super) struct EvidenceSearch {
     need: Need,
     anchors: VecDeque<RegistrationTime>,
     /// The evidence for the `Welcome` that follows.
-    offered: Option<Evidence>,
+    offered: Option<ConfirmationEvidence>,
     /// Whether the coordinator's version may be outdated. Registrations then demand a validation.
     is_disputed: bool,
     /// When the source last contradicted the coordinator.
@@ -77,7 +77,8 @@ impl Task {
                 asked: came.into(),
                 lifetime: Duration::ZERO,
             };
-            self.knowledge.learn(Evidence::of_reply(seen, reply, now));
+            self.knowledge
+                .learn(ConfirmationEvidence::of_reply(seen, reply, now));
         }
     }
 
@@ -102,14 +103,14 @@ impl Task {
 
     /// Whether the version may be older than `other`, which the source named `age` ago.
     pub(crate) fn may_precede(&self, now: Now, other: VersionId, age: Duration) -> bool {
-        let other = Evidence::dated(other, Moment::from(now).before(age));
+        let other = ConfirmationEvidence::dated(other, Moment::from(now).before(age));
         self.version()
             .is_some_and(|version| self.knowledge.may_precede(version, &other))
     }
 
     /// Records a confirmation that is only known from the store.
     pub(crate) fn remember(&mut self, now: Now, version: VersionId, age: Duration) {
-        let evidence = Evidence::dated(version, Moment::from(now).before(age));
+        let evidence = ConfirmationEvidence::dated(version, Moment::from(now).before(age));
         self.knowledge.learn(evidence);
     }
 
@@ -141,7 +142,7 @@ impl Task {
         let newest = self.knowledge.newest().map(|known| known.version);
         let has_asked = self.version().is_none()
             && self.knowledge.rule(newest, inquiry.need) == Ruling::Confirmed;
-        let is_asking = |read: &Read| read.purpose == Purpose::Validation;
+        let is_asking = |read: &Read| read.purpose == ReadPurpose::Validation;
         if inquiry.is_disputed {
             0
         } else if self.current || has_asked || self.reads.values().any(is_asking) {
@@ -202,7 +203,7 @@ impl Task {
                     lifetime: Duration::ZERO,
                 };
                 self.knowledge
-                    .accept(Evidence::of_reply(meta.version, reply, cx.now));
+                    .accept(ConfirmationEvidence::of_reply(meta.version, reply, cx.now));
             }
             None => {}
         }
@@ -241,7 +242,12 @@ impl Task {
     }
 
     /// Asks the source about the cluster's version `meta`, if callers still wait for evidence or this node has another.
-    pub(super) fn inquire(&mut self, cx: &mut Context<'_>, meta: Meta, offered: Option<Evidence>) {
+    pub(super) fn inquire(
+        &mut self,
+        cx: &mut Context<'_>,
+        meta: Meta,
+        offered: Option<ConfirmationEvidence>,
+    ) {
         let is_ours = self.version() == Some(meta.version);
         let Some(inquiry) = &self.inquiry else { return };
         if self.current && (is_ours || !self.waits()) {
@@ -272,7 +278,7 @@ impl Task {
                 id: cx.rng.draw() | 1,
                 extent: Extent::Validate { meta },
             };
-            self.begin_read(cx, &lease, Purpose::Validation);
+            self.begin_read(cx, &lease, ReadPurpose::Validation);
         }
     }
 
@@ -281,11 +287,12 @@ impl Task {
         &mut self,
         cx: &mut Context<'_>,
         meta: Meta,
-        offered: Option<Evidence>,
+        offered: Option<ConfirmationEvidence>,
         moment: Moment,
         failure: Option<SourceFailure>,
     ) {
-        let offered = offered.unwrap_or_else(|| Evidence::dated(meta.version, Moment::UNKNOWN));
+        let offered =
+            offered.unwrap_or_else(|| ConfirmationEvidence::dated(meta.version, Moment::UNKNOWN));
         let is_complete = self.session.is_complete();
         if self.version() != Some(meta.version) {
             if !is_complete && self.knowledge.supersedes(&offered) {
@@ -369,13 +376,14 @@ impl Task {
         };
         // Another version may have been confirmed after this request was made, if this node paused or another reader
         // overtook it.
-        let is_overtaken =
-            |known: &Evidence| known.version != meta.version && known.earliest > reply.asked;
+        let is_overtaken = |known: &ConfirmationEvidence| {
+            known.version != meta.version && known.earliest > reply.asked
+        };
         if !self.is_named() && self.knowledge.newest().is_some_and(is_overtaken) {
             return false;
         }
         self.knowledge
-            .accept(Evidence::of_reply(meta.version, reply, cx.now));
+            .accept(ConfirmationEvidence::of_reply(meta.version, reply, cx.now));
         self.send_read_detail(cx, lease, Some(reply.lifetime));
         self.set_disputed(cx, false);
         self.authorized_version = Some(meta.version);
@@ -396,17 +404,21 @@ impl Task {
     pub(super) fn note_change(
         &mut self,
         cx: &Context<'_>,
-        purpose: Purpose,
+        purpose: ReadPurpose,
         version: Option<VersionId>,
     ) {
         self.outdated = version;
         if version.is_some_and(|version| self.knowledge.of(version).is_some()) {
             self.knowledge.doubt();
         }
-        if let Some(inquiry) = self.inquiry.as_mut().filter(|_| purpose != Purpose::Leased) {
+        if let Some(inquiry) = self
+            .inquiry
+            .as_mut()
+            .filter(|_| purpose != ReadPurpose::Leased)
+        {
             inquiry.contradicted = Some(cx.now);
         }
-        if purpose == Purpose::Validation {
+        if purpose == ReadPurpose::Validation {
             self.set_disputed(cx, true);
         }
     }
@@ -415,7 +427,7 @@ impl Task {
     pub(super) fn overdue_validations(&self, now: Now) -> Vec<u64> {
         let is_overdue = |read: &Read| {
             read.is_validation()
-                && read.purpose != Purpose::Authorization
+                && read.purpose != ReadPurpose::Authorization
                 && now >= read.asked + NO_BYTE_TIMEOUT
         };
         let reads = self.reads.iter().filter(|(_, read)| is_overdue(read));

@@ -12,7 +12,7 @@ use crate::protocol::message::{
     Border, Extent, Lease, LeaseEnd, LeaseReport, Message, Outcome, Register, Registered,
 };
 use crate::registration::{STALL_TIMEOUT, Step};
-use crate::source_read::Purpose;
+use crate::source_read::ReadPurpose;
 
 /// Maximum number of concurrent local reads per task.
 const MAX_READS: usize = 8;
@@ -93,7 +93,7 @@ impl Task {
     fn leases(&self) -> Vec<Lease> {
         let reads = self.reads.values();
         let open = reads
-            .filter(|read| read.purpose == Purpose::Leased)
+            .filter(|read| read.purpose == ReadPurpose::Leased)
             .map(|read| read.rest(self.spread_to(read)));
         open.chain(self.spreading()).collect()
     }
@@ -114,7 +114,7 @@ impl Task {
                 && self
                     .reads
                     .get(&lease)
-                    .is_some_and(|read| read.purpose == Purpose::Leased)
+                    .is_some_and(|read| read.purpose == ReadPurpose::Leased)
             {
                 self.forget_read(lease);
                 self.sync_reading();
@@ -279,7 +279,7 @@ impl Task {
             id: lease.id,
             extent,
         };
-        self.begin_read(cx, &lease, Purpose::Leased);
+        self.begin_read(cx, &lease, ReadPurpose::Leased);
     }
 
     fn decline_lease(&self, cx: &mut Context<'_>, coordinator: PeerId, lease: u64) {

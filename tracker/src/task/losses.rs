@@ -26,7 +26,7 @@ use crate::file::ids::{BlockIndex, PieceIndex};
 use crate::file::meta::SourceFailure;
 use crate::output::TaskFailure;
 use crate::protocol::message::{Extent, Lease, PeerRef};
-use crate::source_read::Purpose;
+use crate::source_read::ReadPurpose;
 
 /// How often a node checks for lost neighbours and blocks.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -182,7 +182,7 @@ impl Task {
             id: cx.rng.draw() | 1,
             extent: Extent::Blocks { meta, run },
         };
-        self.begin_read(cx, &lease, Purpose::Unleased);
+        self.begin_read(cx, &lease, ReadPurpose::Unleased);
     }
 
     /// Starts or clears the cut-off timers. They run while the coordinator knows holders but no reachable peer has a

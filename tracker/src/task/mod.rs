@@ -36,15 +36,15 @@ use self::state::{
 use crate::compact::free_unused;
 use crate::context::Context;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
-use crate::file::version_rule::Knowledge;
+use crate::file::version_rule::SourceKnowledge;
 use crate::file::wanted_ranges::Part;
 use crate::inventory::TOLD_COORDINATORS;
 use crate::output::{BlameReason, Output, TaskEvent, TaskFailure, Verdict};
 use crate::protocol::message::{LeaseEnd, Message};
 use crate::protocol::rate_limit::DiskLimit;
 use crate::registration::{Registration, Step};
-use crate::session::Session;
-use crate::source_read::{Purpose, Read, Unsigned};
+use crate::session::SwarmSession;
+use crate::source_read::{Read, ReadPurpose, UnsignedDigests};
 use crate::wait_reason::WaitReason;
 
 /// The combined requirements of a task's local callers.
@@ -76,7 +76,7 @@ pub struct DownloadRequest {
 #[derive(Debug)]
 pub(crate) struct Task {
     id: TaskId,
-    pub(crate) session: Session,
+    pub(crate) session: SwarmSession,
     registration: Registration,
     wish: Option<DownloadRequest>,
     /// Whether the node takes blocks whether or not the source authorizes its callers.
@@ -86,12 +86,12 @@ pub(crate) struct Task {
     /// Finished reads whose blocks have not spread yet, by lease id.
     spreading: BTreeMap<u64, UnspreadBlocks>,
     /// Unsigned digests of finished reads.
-    to_sign: Vec<Unsigned>,
+    to_sign: Vec<UnsignedDigests>,
     /// The version that the source itself gave to this node's callers.
     authorized_version: Option<VersionId>,
     /// The version that is public, whatever peers say of it.
     public_version: Option<VersionId>,
-    knowledge: Knowledge,
+    knowledge: SourceKnowledge,
     inquiry: Option<Box<EvidenceSearch>>,
     /// The status with which the source now refuses callers that it authorized for this version earlier.
     refusal: Option<u16>,
@@ -123,7 +123,7 @@ impl Task {
     pub(crate) fn new(id: TaskId, now: Now) -> Self {
         Self {
             id,
-            session: Session::new(id, now),
+            session: SwarmSession::new(id, now),
             registration: Registration::new(id, now),
             wish: None,
             is_replica: false,
@@ -133,7 +133,7 @@ impl Task {
             to_sign: Vec::new(),
             authorized_version: None,
             public_version: None,
-            knowledge: Knowledge::default(),
+            knowledge: SourceKnowledge::default(),
             inquiry: None,
             refusal: None,
             current: false,
@@ -305,7 +305,7 @@ impl Task {
     }
 
     fn return_leases(&mut self, cx: &mut Context<'_>) {
-        let disputes = |read: &Read| read.purpose == Purpose::Arbitration;
+        let disputes = |read: &Read| read.purpose == ReadPurpose::Arbitration;
         if self.reads.values().any(disputes) {
             self.dispute = Dispute::default();
         }
@@ -373,7 +373,7 @@ impl Task {
             || self
                 .reads
                 .values()
-                .any(|read| read.purpose == Purpose::Arbitration)
+                .any(|read| read.purpose == ReadPurpose::Arbitration)
         {
             return;
         }
@@ -422,7 +422,7 @@ impl Task {
             && self
                 .reads
                 .values()
-                .all(|read| read.purpose != Purpose::Authorization)
+                .all(|read| read.purpose != ReadPurpose::Authorization)
         {
             self.finish(cx);
         }
@@ -502,7 +502,7 @@ impl Task {
         &mut self,
         cx: &mut Context<'_>,
         interested: usize,
-    ) -> (Vec<Unsigned>, bool) {
+    ) -> (Vec<UnsignedDigests>, bool) {
         self.check_file_request(cx);
         self.follow_hints(cx);
         if let Some(due) = self

@@ -3,7 +3,7 @@
 use super::Task;
 use crate::context::Context;
 use crate::file::meta::Meta;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 
 impl Task {
     /// Applies a change in whether all local callers are background.
@@ -20,7 +20,7 @@ impl Task {
     /// The leases of the reads that can yield. A response that cannot be resumed does not, because a source may close
     /// a slow connection. Nor does a small file, whose waiting callers open no session to say so.
     pub(crate) fn background_reads(&self) -> impl Iterator<Item = u64> + '_ {
-        let is_background = self.session.class() == Class::Background;
+        let is_background = self.session.class() == PriorityClass::Background;
         let can_yield = move |meta: &Meta| {
             is_background && meta.ranges && !meta.single && !meta.layout.is_small()
         };

@@ -9,10 +9,10 @@ use crate::context::Context;
 use crate::file::blocks::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex};
 use crate::file::meta::{Freshness, Meta, SourceFailure, SourceHead};
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 use crate::output::{Output, ReadPlan, TaskFailure, Verdict};
 use crate::protocol::message::{Extent, Lease, LeaseEnd, SignedBatch};
-use crate::source_read::{Purpose, Read, Unsigned};
+use crate::source_read::{Read, ReadPurpose, UnsignedDigests};
 
 /// While other hosts want the file, a read requests ahead the rest of its lease divided by this, but at least a piece.
 /// Other hosts can then take over three quarters of the rest without reaching requested bytes.
@@ -21,16 +21,16 @@ const READ_AHEAD_DIVISOR: u32 = 4;
 const MAX_READ_AHEAD_BLOCKS: u32 = 512;
 
 impl Task {
-    pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, lease: &Lease, purpose: Purpose) {
+    pub(super) fn begin_read(&mut self, cx: &mut Context<'_>, lease: &Lease, purpose: ReadPurpose) {
         if self.reads.contains_key(&lease.id) {
             return;
         }
-        let lease = if purpose == Purpose::Leased {
+        let lease = if purpose == ReadPurpose::Leased {
             self.skip_nearby_blocks(cx, lease)
         } else {
             lease.clone()
         };
-        if purpose == Purpose::Leased {
+        if purpose == ReadPurpose::Leased {
             self.reset_cut_off();
         }
         let read = Read::new(lease.clone(), purpose, cx.now, cx.multiplier());
@@ -73,7 +73,7 @@ impl Task {
         for read in self
             .reads
             .values()
-            .filter(|read| !matches!(read.purpose, Purpose::Arbitration | Purpose::Race))
+            .filter(|read| !matches!(read.purpose, ReadPurpose::Arbitration | ReadPurpose::Race))
         {
             let end = if read.run.end == u32::MAX {
                 read.done_to
@@ -213,7 +213,7 @@ impl Task {
             // The driver has yet to cancel it.
             return Some(0);
         };
-        if read.purpose == Purpose::Race {
+        if read.purpose == ReadPurpose::Race {
             return None;
         }
         let layout = read.meta.as_ref()?.layout;
@@ -232,9 +232,9 @@ impl Task {
         let own = taken.map(|end| end - read.done_to);
         let own = own.map_or(rest, |own| if own == 0 { piece } else { own });
         let ahead = match self.session.class() {
-            Class::Foreground => (own / READ_AHEAD_DIVISOR).max(piece),
+            PriorityClass::Foreground => (own / READ_AHEAD_DIVISOR).max(piece),
             // A job's other hosts only copy.
-            Class::Background => own,
+            PriorityClass::Background => own,
         };
         let end = read.done_to + ahead.min(own).min(MAX_READ_AHEAD_BLOCKS);
         Some(layout.range_of_run(&(0..end)).end)
@@ -255,7 +255,7 @@ impl Task {
         lease: u64,
         block: BlockIndex,
         digest: BlockDigest,
-    ) -> (Verdict, Option<Unsigned>) {
+    ) -> (Verdict, Option<UnsignedDigests>) {
         let current = self.session.meta.as_ref().map(|meta| meta.version);
         let Some(read) = self
             .reads
@@ -270,7 +270,7 @@ impl Task {
         let (class, bytes) = (self.session.class(), self.session.bytes_of(block));
         cx.slots.downloads.note_read(cx.now, class, bytes);
         cx.slots.downloads.busy.note(cx.now, self.id);
-        if read.purpose == Purpose::Arbitration {
+        if read.purpose == ReadPurpose::Arbitration {
             return self.arbitrate(cx, lease, block, digest, version);
         }
         let signed = self.session.ledger.digest(block);
@@ -330,7 +330,7 @@ impl Task {
         let meta = read.meta.as_ref();
         let can_stop =
             meta.is_some_and(|meta| meta.ranges && !meta.single && meta.layout.blocks().is_some());
-        if rest == 0 || !can_stop || read.purpose != Purpose::Leased {
+        if rest == 0 || !can_stop || read.purpose != ReadPurpose::Leased {
             return false;
         }
         if !self.session.is_around(BlockIndex(read.done_to)) {
@@ -377,12 +377,12 @@ impl Task {
         cx: &mut Context<'_>,
         lease: u64,
         end: Result<Option<u64>, SourceFailure>,
-    ) -> Option<Unsigned> {
+    ) -> Option<UnsignedDigests> {
         let unsigned = self.reads.get_mut(&lease).and_then(Read::take_unsigned);
         let Some(read) = self.reads.get(&lease) else {
             return unsigned;
         };
-        if let (Purpose::Race, Err(failure)) = (read.purpose, &end) {
+        if let (ReadPurpose::Race, Err(failure)) = (read.purpose, &end) {
             self.race_failed(cx, failure);
             return unsigned;
         }
@@ -441,7 +441,7 @@ impl Task {
             }
         }
         // After a leased validation, the coordinator answers first.
-        if let Some(meta) = meta.filter(|_| is_validation && purpose != Purpose::Leased) {
+        if let Some(meta) = meta.filter(|_| is_validation && purpose != ReadPurpose::Leased) {
             self.inquire(cx, meta, None);
         }
         unsigned
@@ -452,17 +452,17 @@ impl Task {
         meta.is_some_and(|meta| meta.single)
     }
 
-    fn after_read(&mut self, cx: &mut Context<'_>, purpose: Purpose) {
+    fn after_read(&mut self, cx: &mut Context<'_>, purpose: ReadPurpose) {
         match purpose {
-            Purpose::Arbitration => self.compare_next(cx),
-            Purpose::Authorization | Purpose::Validation => {
+            ReadPurpose::Arbitration => self.compare_next(cx),
+            ReadPurpose::Authorization | ReadPurpose::Validation => {
                 if self.wish.is_some() && self.is_authorized() && !self.session.is_complete() {
                     self.session.want(cx);
                     self.registration.register_now(cx.now);
                 }
             }
-            Purpose::Unleased => self.unleased_read_done(),
-            Purpose::Leased | Purpose::Race => {}
+            ReadPurpose::Unleased => self.unleased_read_done(),
+            ReadPurpose::Leased | ReadPurpose::Race => {}
         }
         self.finish_if_done(cx);
     }
@@ -471,11 +471,11 @@ impl Task {
     fn read_failed(
         &mut self,
         cx: &mut Context<'_>,
-        purpose: Purpose,
+        purpose: ReadPurpose,
         is_validation: bool,
         failure: SourceFailure,
     ) {
-        if purpose == Purpose::Arbitration {
+        if purpose == ReadPurpose::Arbitration {
             self.comparison_failed(cx, failure);
             return;
         }
@@ -496,15 +496,15 @@ impl Task {
             SourceFailure::Refused { .. } => true,
             SourceFailure::Changed => false,
             // Without a lease, no other node will retry the read.
-            SourceFailure::NotFound | SourceFailure::Final { .. } => purpose != Purpose::Leased,
+            SourceFailure::NotFound | SourceFailure::Final { .. } => purpose != ReadPurpose::Leased,
             SourceFailure::Busy { .. } | SourceFailure::Transient { .. } => {
-                purpose == Purpose::Authorization
-                    || purpose == Purpose::Unleased && failure.is_over_quota()
+                purpose == ReadPurpose::Authorization
+                    || purpose == ReadPurpose::Unleased && failure.is_over_quota()
             }
         };
         if fatal {
             self.fail(cx, TaskFailure::Source(failure));
-        } else if purpose == Purpose::Unleased {
+        } else if purpose == ReadPurpose::Unleased {
             self.unleased_read_failed(cx, &failure);
         }
     }

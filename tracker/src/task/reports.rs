@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::peers::failure_detector::PeerStatus;
 use crate::protocol::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
 use crate::protocol::rate_limit::{DiskLimit, RateLimit};
-use crate::source_read::{Purpose, Read};
+use crate::source_read::{Read, ReadPurpose};
 
 /// How long to wait for the response to a read's final report before registering again.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -71,7 +71,7 @@ impl Task {
         fresh_for: Option<Duration>,
     ) {
         let read = self.reads.get(&lease);
-        let read = read.filter(|read| read.purpose == Purpose::Leased);
+        let read = read.filter(|read| read.purpose == ReadPurpose::Leased);
         if let (Some(read), Some(coordinator)) = (read, self.registration.coordinator()) {
             let detail = ReadDetail {
                 task: self.id,
@@ -85,7 +85,7 @@ impl Task {
 
     pub(super) fn report(&mut self, cx: &mut Context<'_>, lease: u64, end: Option<LeaseEnd>) {
         let unspread = self.session.unspread();
-        let is_leased = |read: &&Read| read.purpose == Purpose::Leased;
+        let is_leased = |read: &&Read| read.purpose == ReadPurpose::Leased;
         let Some(read) = self.reads.get(&lease).filter(is_leased) else {
             return;
         };

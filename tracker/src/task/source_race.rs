@@ -20,7 +20,7 @@ use crate::file::ids::{BlockDigest, BlockIndex};
 use crate::file::meta::{Meta, SourceFailure};
 use crate::output::{Output, ReadPlan, Verdict};
 use crate::protocol::message::{Extent, Lease};
-use crate::source_read::{Purpose, Unsigned};
+use crate::source_read::{ReadPurpose, UnsignedDigests};
 
 /// The first read has the file's blocks divided by this, but at least one.
 const TRIAL_DIVISOR: u32 = 200;
@@ -51,7 +51,7 @@ impl Task {
 
     pub(crate) fn is_race(&self, lease: u64) -> bool {
         let read = self.reads.get(&lease);
-        read.is_some_and(|read| read.purpose == Purpose::Race)
+        read.is_some_and(|read| read.purpose == ReadPurpose::Race)
     }
 
     pub(super) fn send_race_step(&self, cx: &mut Context<'_>, step: RaceStep) {
@@ -157,7 +157,7 @@ impl Task {
                 run: run.clone(),
             }
         };
-        self.begin_read(cx, &Lease { id, extent }, Purpose::Race);
+        self.begin_read(cx, &Lease { id, extent }, ReadPurpose::Race);
         if let Some(read) = self.reads.get_mut(&id) {
             read.meta = Some(meta);
             read.run = run;
@@ -210,7 +210,7 @@ impl Task {
         lease: u64,
         block: BlockIndex,
         digest: BlockDigest,
-    ) -> (Verdict, Option<Unsigned>) {
+    ) -> (Verdict, Option<UnsignedDigests>) {
         if !self.is_race(lease) {
             self.note_pace(cx, block);
             return self.take_source_block(cx, lease, block, digest);

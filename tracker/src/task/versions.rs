@@ -10,7 +10,7 @@ use crate::file::ids::VersionId;
 use crate::file::meta::Meta;
 use crate::output::{Output, TaskEvent, TaskFailure};
 use crate::protocol::message::{Extent, Lease, SignedBatch};
-use crate::source_read::Purpose;
+use crate::source_read::ReadPurpose;
 
 /// Maximum number of version changes during one download.
 pub(super) const MAX_RESTARTS: u32 = 3;
@@ -85,7 +85,7 @@ impl Task {
             || self
                 .reads
                 .values()
-                .any(|read| !matches!(read.purpose, Purpose::Arbitration | Purpose::Race))
+                .any(|read| !matches!(read.purpose, ReadPurpose::Arbitration | ReadPurpose::Race))
         {
             return;
         }
@@ -98,7 +98,7 @@ impl Task {
             id: cx.rng.draw() | 1,
             extent: Extent::Validate { meta },
         };
-        self.begin_read(cx, &lease, Purpose::Authorization);
+        self.begin_read(cx, &lease, ReadPurpose::Authorization);
     }
 
     pub(super) fn adopt_meta(&mut self, cx: &mut Context<'_>, mut meta: Meta) {

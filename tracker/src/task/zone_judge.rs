@@ -28,7 +28,7 @@ pub(super) struct Sample {
 
 /// How the source stands in a race.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum RaceStage {
     Trial,
     Won,
     Lost,
@@ -40,7 +40,7 @@ pub(super) struct ZoneRace {
     pub(super) zones: Vec<Zone>,
     /// The bytes per second that they have delivered.
     pub(super) rate: u64,
-    pub(super) stage: Stage,
+    pub(super) stage: RaceStage,
     /// The length of the read, and the bytes of the whole blocks that have come.
     pub(super) length: u64,
     pub(super) done_bytes: u64,
@@ -54,7 +54,7 @@ pub(super) fn rate_of(bytes: u64, took: Duration) -> u64 {
 }
 
 impl ZoneRace {
-    pub(super) const fn new(zones: Vec<Zone>, rate: u64, stage: Stage) -> Self {
+    pub(super) const fn new(zones: Vec<Zone>, rate: u64, stage: RaceStage) -> Self {
         Self {
             zones,
             rate,
@@ -73,8 +73,11 @@ impl ZoneRace {
         asked: Now,
         responded: Now,
         is_done: bool,
-    ) -> Stage {
-        let (since, is_trial) = (*self.step.get_or_insert(now), self.stage == Stage::Trial);
+    ) -> RaceStage {
+        let (since, is_trial) = (
+            *self.step.get_or_insert(now),
+            self.stage == RaceStage::Trial,
+        );
         let period = if is_trial {
             TRIAL_STEP.max((responded - asked) * 2)
         } else {
@@ -100,20 +103,20 @@ impl ZoneRace {
             raced_rate + other_rate >= self.rate / 100 * KEEPING_PERCENT
         };
         match (is_ahead, is_growing) {
-            (true, _) => Stage::Won,
+            (true, _) => RaceStage::Won,
             (false, true) => self.stage,
-            (false, false) => Stage::Lost,
+            (false, false) => RaceStage::Lost,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Stage::{Lost, Trial, Won};
+    use super::RaceStage::{Lost, Trial, Won};
     use super::*;
 
     /// The stages after each second of a race against 1,000 bytes a second. A second has the bytes of the read and all others.
-    fn stages(first: Stage, seconds: &[(u64, u64)]) -> Vec<Stage> {
+    fn stages(first: RaceStage, seconds: &[(u64, u64)]) -> Vec<RaceStage> {
         let mut race = ZoneRace::new(Vec::new(), 1000, first);
         let start = Now::default();
         let mut now = Sample {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::Task;
-use super::zone_judge::{Sample, Stage, TIMES_FASTER, ZoneRace, rate_of};
+use super::zone_judge::{RaceStage, Sample, TIMES_FASTER, ZoneRace, rate_of};
 use crate::back_to_source::budget::BackToSource;
 use crate::back_to_source::races::{RaceMessage, RaceStep, bytes_in};
 use crate::back_to_source::zone_routes::RouteVerdict;
@@ -59,7 +59,7 @@ impl Sample {
 
 /// What a host receives while its zone is behind, in bytes per second.
 #[derive(Clone, Copy)]
-struct Inflow {
+struct InflowRates {
     of_host: u64,
     of_file: u64,
 }
@@ -82,7 +82,7 @@ impl Task {
                 self.leave_crossing_to_source(cx);
                 let run = self.session.run_of_other_zones(cx.now, &meta.layout);
                 let run = self.session.cut_at_gap(cx.now, run);
-                self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, Stage::Won));
+                self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, RaceStage::Won));
             }
         } else if let Some(inflow) = self.measure_inflow(cx, &meta) {
             self.try_source(cx, meta, inflow, zones);
@@ -98,7 +98,7 @@ impl Task {
             self.begin_pace(cx.now);
             if let Some(meta) = self.raceable_version(cx) {
                 let run = 0..meta.layout.blocks().unwrap_or(0);
-                self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, Stage::Won));
+                self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, RaceStage::Won));
             }
         }
         self.races_for_zone()
@@ -137,7 +137,7 @@ impl Task {
     }
 
     /// Measures what the host receives while its zone is behind others. Returns the result when a measurement ends.
-    fn measure_inflow(&mut self, cx: &Context<'_>, meta: &Meta) -> Option<Inflow> {
+    fn measure_inflow(&mut self, cx: &Context<'_>, meta: &Meta) -> Option<InflowRates> {
         let is_behind = !self.session.only_in_other_zones(cx.now).is_empty();
         let pace = self.pace.as_mut()?;
         if !is_behind {
@@ -154,14 +154,14 @@ impl Task {
         let own = now.task_bytes - std::mem::replace(since, now).task_bytes;
         // Each gateway may have most of a further block.
         let unseen = self.session.gateway_count() as u64 * block_bytes / 2;
-        Some(Inflow {
+        Some(InflowRates {
             of_host: rate_of(bytes + unseen, took),
             of_file: rate_of(own + unseen, took),
         })
     }
 
     /// Whether other zones hold this file up with a `backlog` of so many bytes.
-    fn is_worth_a_trial(&self, now: Now, backlog: u64, inflow: Inflow) -> bool {
+    fn is_worth_a_trial(&self, now: Now, backlog: u64, inflow: InflowRates) -> bool {
         let Some(pace) = &self.pace else { return false };
         let mut known = self.session.nearby(now);
         known.unite(&self.needless_blocks());
@@ -175,7 +175,13 @@ impl Task {
             && self.could_beat(inflow.of_host)
     }
 
-    fn try_source(&mut self, cx: &mut Context<'_>, meta: Meta, inflow: Inflow, zones: Vec<Zone>) {
+    fn try_source(
+        &mut self,
+        cx: &mut Context<'_>,
+        meta: Meta,
+        inflow: InflowRates,
+        zones: Vec<Zone>,
+    ) {
         let (rate, block_bytes) = (inflow.of_host, u64::from(meta.layout.block_bytes()));
         let elsewhere = self.session.only_in_other_zones(cx.now);
         let backlog = u64::from(elsewhere.len()) * block_bytes;
@@ -198,7 +204,7 @@ impl Task {
         }
         cx.races.routes.note_trial(cx.now);
         self.tell(cx, self.session.zone_mates(), RaceStep::ZoneTrial);
-        self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, Stage::Trial));
+        self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, RaceStage::Trial));
     }
 
     fn begin_zone_race(
@@ -254,7 +260,7 @@ impl Task {
         };
         let (asked, read_bytes) = (read.asked, read.bytes);
         let race = self.pace.as_mut().and_then(|pace| pace.for_zone.as_mut());
-        let Some(race) = race.filter(|race| race.stage != Stage::Lost) else {
+        let Some(race) = race.filter(|race| race.stage != RaceStage::Lost) else {
             return;
         };
         let rest = race.length.saturating_sub(race.done_bytes);
@@ -271,11 +277,11 @@ impl Task {
         };
         let now = Sample::of(cx, read_bytes.max(race.done_bytes));
         match (race.stage, race.judge(now, asked, responded, is_done)) {
-            (_, Stage::Lost) => self.lose_zone_race(cx, rest > SHORT_READ_BYTES),
-            (_, Stage::Trial) => {}
-            (Stage::Won, Stage::Won) => self.leave_crossing_to_source(cx),
-            (_, Stage::Won) => {
-                race.stage = Stage::Won;
+            (_, RaceStage::Lost) => self.lose_zone_race(cx, rest > SHORT_READ_BYTES),
+            (_, RaceStage::Trial) => {}
+            (RaceStage::Won, RaceStage::Won) => self.leave_crossing_to_source(cx),
+            (_, RaceStage::Won) => {
+                race.stage = RaceStage::Won;
                 self.spread_verdict(cx);
             }
         }
@@ -302,10 +308,10 @@ impl Task {
     /// Returns `false` if no race against other zones was running. It `stops` the read, or lets it end.
     fn return_to_zones(&mut self, cx: &mut Context<'_>, stops: bool) -> bool {
         let race = self.pace.as_mut().and_then(|pace| pace.for_zone.as_mut());
-        let Some(race) = race.filter(|race| race.stage != Stage::Lost) else {
+        let Some(race) = race.filter(|race| race.stage != RaceStage::Lost) else {
             return false;
         };
-        race.stage = Stage::Lost;
+        race.stage = RaceStage::Lost;
         self.session.forget_source_notice();
         let is_small = self
             .session
@@ -331,7 +337,7 @@ impl Task {
                 zone,
                 rate: race.rate,
                 bytes: race.length,
-                source_won: race.stage == Stage::Won,
+                source_won: race.stage == RaceStage::Won,
             };
             cx.races.routes.note(cx.now, self.source, verdict);
             self.tell(cx, self.session.zone_mates(), RaceStep::Verdict(verdict));

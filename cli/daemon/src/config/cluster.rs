@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use dfnode_cluster::commands::settings::{ClusterSettings, Followed, Obstacle};
+use dfnode_cluster::commands::settings::{AppliedSetting, ClusterSettings, NotAppliedReason};
 use dfnode_node::store::Portion;
 use toml::{Table, Value};
 use tracing_subscriber::filter::LevelFilter;
 
-use super::{Origin, Settings, overlay, table_of, warnings};
+use super::{SettingOrigin, Settings, overlay, table_of, warnings};
 use crate::log;
-use crate::settings::{NodeArgs, Scope, keys, keys_with};
+use crate::settings::{NodeArgs, ReloadScope, keys, keys_with};
 
 /// The thresholds for warnings. A rate limit, cache size or lifetime gets one if it is below its threshold, and the
 /// share of the disk to keep free gets one if it reaches its threshold.
@@ -97,7 +97,7 @@ fn is_same(key: &str, one: &Value, other: &Value) -> bool {
 
 /// Checks that the cluster may set `key`.
 pub(crate) fn check_key(key: &str) -> Result<(), String> {
-    let allowed = keys_with(Scope::LiveInCluster);
+    let allowed = keys_with(ReloadScope::LiveInCluster);
     if !allowed.iter().any(|known| known == key) {
         let why = if keys().iter().any(|known| known == key) {
             "is set only on each host"
@@ -154,25 +154,27 @@ impl Settings {
                 .get(key)
                 .filter(|_| !self.values.overridable.contains(key));
             let obstacle = match (value_of(key, &setting.value), fixed) {
-                (Ok(value), Some(fixed)) => (!is_same(key, &value, fixed)).then(|| Obstacle::Own {
-                    origin: self.origin(key).to_string(),
-                }),
+                (Ok(value), Some(fixed)) => {
+                    (!is_same(key, &value, fixed)).then(|| NotAppliedReason::Own {
+                        origin: self.origin(key).to_string(),
+                    })
+                }
                 (Ok(value), None) => {
                     taken.insert(key.clone(), value);
                     merged
                         .origins
-                        .insert(key.clone(), Origin::Cluster(setting.zone.clone()));
+                        .insert(key.clone(), SettingOrigin::Cluster(setting.zone.clone()));
                     None
                 }
                 (Err(why), _) => {
                     merged
                         .warnings
                         .push(format!("ignoring a setting of the cluster: {why}"));
-                    Some(Obstacle::Unusable { why })
+                    Some(NotAppliedReason::Unusable { why })
                 }
             };
             let setting = setting.clone();
-            merged.followed.push(Followed { setting, obstacle });
+            merged.followed.push(AppliedSetting { setting, obstacle });
         }
         if !taken.is_empty()
             && let Ok(values) = overlay(own, taken)

@@ -7,7 +7,7 @@ use dfnode_node::{text, trusted_path};
 
 use super::parse::parse;
 use super::warnings;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::settings::NodeArgs;
 use crate::text_file::MAX_FILE_BYTES;
 
@@ -17,7 +17,7 @@ pub const DEFAULT_PATH: &str = "/etc/dfnode/dfnode.toml";
 /// Reads the named file, or else the default file if it exists and is readable.
 ///
 /// Returns the valid settings, and adds the mistakes to `faults`.
-pub fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf, NodeArgs)> {
+pub fn read(named: Option<&Path>, faults: &mut Vec<ExitError>) -> Option<(PathBuf, NodeArgs)> {
     let path = named.unwrap_or_else(|| Path::new(DEFAULT_PATH));
     let name = path.display();
     // The file names keys, certificates and folders that the node trusts.
@@ -25,7 +25,7 @@ pub fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf,
         Ok(text) => {
             let (values, mistakes) = parse(&text);
             for (line, what) in mistakes {
-                faults.push(Failure::usage(format!("{name}, line {line}: {what}")));
+                faults.push(ExitError::usage(format!("{name}, line {line}: {what}")));
             }
             Some((path.to_owned(), values))
         }
@@ -37,7 +37,9 @@ pub fn read(named: Option<&Path>, faults: &mut Vec<Failure>) -> Option<(PathBuf,
             let hint = warnings::path(path)
                 .err()
                 .map_or_default(|hint| format!("; {hint}"));
-            faults.push(Failure::usage(format!("cannot read {name}: {error}{hint}")));
+            faults.push(ExitError::usage(format!(
+                "cannot read {name}: {error}{hint}"
+            )));
             None
         }
     }

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::*;
 
 /// Loads the settings of `dfnode run`, with `file` as the configuration file inside the data folder.
-pub(crate) fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, Failure> {
+pub(crate) fn load(folder: &TempDir, file: &str, words: &[&str]) -> Result<Settings, ExitError> {
     let path = folder.path().join("dfnode.toml");
     fs::write(&path, file)?;
     let path = path.display().to_string();
@@ -40,14 +40,17 @@ fn flags_override_the_file() {
         &["--zone", "typed", "--log-level", "debug"],
     );
     assert_eq!(settings.values.zone.as_deref(), Some("typed"));
-    assert_eq!(*settings.origin("zone"), Origin::Flag("--zone".to_owned()));
+    assert_eq!(
+        *settings.origin("zone"),
+        SettingOrigin::Flag("--zone".to_owned())
+    );
     assert_eq!(settings.values.leech, Some(true));
-    assert!(matches!(settings.origin("leech"), Origin::File(_)));
+    assert!(matches!(settings.origin("leech"), SettingOrigin::File(_)));
     assert_eq!(
         *settings.origin("log-level"),
-        Origin::Flag("--log-level".to_owned())
+        SettingOrigin::Flag("--log-level".to_owned())
     );
-    assert_eq!(*settings.origin("listen"), Origin::Default);
+    assert_eq!(*settings.origin("listen"), SettingOrigin::Default);
 }
 
 #[test]

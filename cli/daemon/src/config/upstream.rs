@@ -10,8 +10,8 @@ use dfnode_node::outbound::{DirectRule, HttpProxy, Routes, UnusableProxy};
 use dfnode_proxy::PROXY_PORT;
 use url::{Host, Url};
 
-use super::{Origin, Settings};
-use crate::exit::{Exit, Failure};
+use super::{SettingOrigin, Settings};
+use crate::exit::{Exit, ExitError};
 use crate::settings::StatusAddr;
 
 /// The variables for each purpose, in order of precedence.
@@ -48,7 +48,7 @@ impl ProxyVariables {
         &self,
         url: &Url,
         is_embedded: bool,
-        failure: Option<&Failure>,
+        failure: Option<&ExitError>,
     ) -> Option<String> {
         let names = if url.scheme() == "http" { HTTP } else { HTTPS };
         let (name, text) = self.among(names).next()?;
@@ -74,11 +74,11 @@ impl ProxyVariables {
 
 /// The proxy for one URL scheme.
 #[derive(Debug, Clone)]
-pub struct Choice {
+pub struct SchemeProxy {
     /// The proxy's address.
     pub url: Url,
     /// Where it is set.
-    pub origin: Origin,
+    pub origin: SettingOrigin,
     /// Whether a variable names the address of dfnode's own proxy, as it does when set for the whole host.
     pub is_own: bool,
 }
@@ -87,13 +87,13 @@ pub struct Choice {
 #[derive(Debug)]
 pub struct Upstream {
     /// The proxy for http URLs.
-    pub http: Option<Choice>,
+    pub http: Option<SchemeProxy>,
     /// The proxy for https URLs.
-    pub https: Option<Choice>,
+    pub https: Option<SchemeProxy>,
     /// The hosts that are reached without a proxy.
     pub direct: Vec<DirectRule>,
     /// Where those are set.
-    pub direct_origin: Origin,
+    pub direct_origin: SettingOrigin,
     /// The unusable variables and entries. They do not stop a node, because they may be meant for other programs.
     pub ignored: Vec<String>,
 }
@@ -110,7 +110,7 @@ impl Upstream {
             && (http.is_some() || https.is_some())
             && let Some((name, text)) = settings.proxy_variables.among(DIRECT).next()
         {
-            direct_origin = Origin::Variable(name.to_owned());
+            direct_origin = SettingOrigin::Variable(name.to_owned());
             for entry in text.replace([',', ';'], " ").split_whitespace() {
                 match entry.parse() {
                     Ok(rule) => direct.push(rule),
@@ -131,16 +131,16 @@ impl Upstream {
 }
 
 /// Returns the routes of a node with these settings, and logs them.
-pub fn routes(settings: &Settings, role: Role) -> Result<Arc<Routes>, Failure> {
+pub fn routes(settings: &Settings, role: Role) -> Result<Arc<Routes>, ExitError> {
     let upstream = Upstream::of(settings);
     for fault in &upstream.ignored {
         tracing::warn!("{fault}");
     }
     let has_proxy = role == Role::Daemon && settings.values.proxy != Some(StatusAddr::Off);
-    let proxy = |scheme: &str, choice: Option<Choice>| {
+    let proxy = |scheme: &str, choice: Option<SchemeProxy>| {
         let choice = choice.filter(|choice| !(choice.is_own && has_proxy));
         let proxy = choice.map(
-            |Choice {
+            |SchemeProxy {
                  url,
                  origin,
                  is_own,
@@ -176,9 +176,9 @@ fn choose(
     settings: &Settings,
     names: &'static [&str],
     ignored: &mut Vec<String>,
-) -> Option<Choice> {
+) -> Option<SchemeProxy> {
     if let Some(url) = &settings.values.upstream_proxy {
-        return Some(Choice {
+        return Some(SchemeProxy {
             url: url.clone(),
             origin: settings.origin("upstream-proxy").clone(),
             is_own: false,
@@ -190,10 +190,10 @@ fn choose(
     };
     let mut own = None;
     for (name, text) in settings.proxy_variables.among(names) {
-        let choice = parse(name, text).map(|url| Choice {
+        let choice = parse(name, text).map(|url| SchemeProxy {
             is_own: is_at(&url, listen),
             url,
-            origin: Origin::Variable(name.to_owned()),
+            origin: SettingOrigin::Variable(name.to_owned()),
         });
         match choice {
             Ok(mut choice) if choice.is_own => {

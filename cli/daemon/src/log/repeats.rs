@@ -30,15 +30,15 @@ const REQUEST_TARGETS: [&str; 5] = [
 /// The recent messages about files.
 #[derive(Clone)]
 pub(super) struct Repeats {
-    counts: Arc<Mutex<BTreeMap<String, Count>>>,
+    counts: Arc<Mutex<BTreeMap<String, RepeatDecision>>>,
     /// Whether the log's level asks for every line.
     is_verbose: fn() -> bool,
 }
 
-enum Count {
+enum RepeatDecision {
     /// The message has had so many lines since this time.
     Shown(u64, Instant),
-    /// It was left out so often since the last sum. A [`Reporter`] runs.
+    /// It was left out so often since the last sum. A [`RepeatReporter`] runs.
     Omitted(u64),
 }
 
@@ -50,34 +50,36 @@ impl Repeats {
         }
     }
 
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<String, Count>> {
+    fn counts(&self) -> MutexGuard<'_, BTreeMap<String, RepeatDecision>> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a message, and returns whether it gets a line.
     fn admit(&self, runtime: &Handle, level: Level, message: String) -> bool {
         let (mut counts, now) = (self.counts(), Instant::now());
-        counts.retain(|_, it| !matches!(it, Count::Shown(_, since) if now - *since >= PERIOD));
+        counts.retain(
+            |_, it| !matches!(it, RepeatDecision::Shown(_, since) if now - *since >= PERIOD),
+        );
         if counts.len() >= MAX_MESSAGES && !counts.contains_key(&message) {
             return true;
         }
         match counts
             .entry(message.clone())
-            .or_insert(Count::Shown(0, now))
+            .or_insert(RepeatDecision::Shown(0, now))
         {
-            Count::Shown(lines, _) if *lines < MAX_LINES => {
+            RepeatDecision::Shown(lines, _) if *lines < MAX_LINES => {
                 *lines += 1;
                 return true;
             }
-            Count::Omitted(times) => {
+            RepeatDecision::Omitted(times) => {
                 *times += 1;
                 return false;
             }
-            count @ Count::Shown(..) => *count = Count::Omitted(1),
+            count @ RepeatDecision::Shown(..) => *count = RepeatDecision::Omitted(1),
         }
         // A runtime that is shutting down drops the new task at once, which takes the lock.
         drop(counts);
-        let reporter = Reporter {
+        let reporter = RepeatReporter {
             repeats: self.clone(),
             level,
             message,
@@ -115,20 +117,20 @@ fn is_about_a_file(about: &Metadata<'_>) -> bool {
 }
 
 /// Logs the sums of one message while it is frequent. Dropping it logs the rest, as when the daemon stops.
-struct Reporter {
+struct RepeatReporter {
     repeats: Repeats,
     level: Level,
     message: String,
 }
 
-impl Reporter {
+impl RepeatReporter {
     async fn run(self) {
         loop {
             sleep(PERIOD).await;
             let count = self
                 .repeats
                 .counts()
-                .insert(self.message.clone(), Count::Omitted(0));
+                .insert(self.message.clone(), RepeatDecision::Omitted(0));
             if self.log(count.as_ref()) <= MAX_LINES {
                 return;
             }
@@ -136,8 +138,8 @@ impl Reporter {
     }
 
     /// Returns the number of omitted lines.
-    fn log(&self, count: Option<&Count>) -> u64 {
-        let Some(&Count::Omitted(times @ 1..)) = count else {
+    fn log(&self, count: Option<&RepeatDecision>) -> u64 {
+        let Some(&RepeatDecision::Omitted(times @ 1..)) = count else {
             return 0;
         };
         if self.level <= Level::WARN {
@@ -149,7 +151,7 @@ impl Reporter {
     }
 }
 
-impl Drop for Reporter {
+impl Drop for RepeatReporter {
     fn drop(&mut self) {
         let count = self.repeats.counts().remove(&self.message);
         self.log(count.as_ref());

@@ -14,11 +14,11 @@ use tracing::{error, info, warn};
 
 use crate::check::faults_without_key;
 use crate::config::{DEFAULT_PATH, Flags, Settings, overlay, table_of};
-use crate::exit::Failure;
-use crate::key::{self, Membership};
+use crate::exit::ExitError;
+use crate::key::{self, KeySource};
 use crate::log;
 use crate::services::{Services, ServicesConfig};
-use crate::settings::{Scope, keys, keys_with};
+use crate::settings::{ReloadScope, keys, keys_with};
 use crate::start::{apply_live, node_config};
 use crate::text_file::MAX_FILE_BYTES;
 
@@ -68,9 +68,9 @@ impl Changes {
 }
 
 impl Running {
-    pub(crate) fn new(settings: Settings, membership: &Membership) -> Self {
+    pub(crate) fn new(settings: Settings, membership: &KeySource) -> Self {
         let mut files = Vec::from_iter(settings.values.cacert.clone().map(|path| ("cacert", path)));
-        if let Membership::Keyed(_, KeyOrigin::File(path) | KeyOrigin::Created(path)) = membership {
+        if let KeySource::Keyed(_, KeyOrigin::File(path) | KeyOrigin::Created(path)) = membership {
             files.push(("cluster-key", path.clone()));
         }
         let files = files
@@ -142,7 +142,7 @@ impl Running {
         settings
     }
 
-    async fn apply(&mut self, node: &Handle, services: &Services) -> Result<Changes, Failure> {
+    async fn apply(&mut self, node: &Handle, services: &Services) -> Result<Changes, ExitError> {
         let (next, mut changes) = self.read()?;
         self.enact(&next, node, services).await?;
         if next.values.admins() != self.settings.values.admins() {
@@ -159,9 +159,9 @@ impl Running {
         own: &Settings,
         node: &Handle,
         services: &Services,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let live = self.over_cluster(own);
-        let of_node = node_config(&live, Membership::Alone, Role::Daemon)?;
+        let of_node = node_config(&live, KeySource::Alone, Role::Daemon)?;
         let of_services = ServicesConfig::of(&live, &self.roots)?;
         log::set_level(live.values.log_level.as_deref())?;
         // Nothing fails from here on.
@@ -171,13 +171,13 @@ impl Running {
     }
 
     /// Returns the running settings with the file's live ones, and the differences.
-    fn read(&self) -> Result<(Settings, Changes), Failure> {
+    fn read(&self) -> Result<(Settings, Changes), ExitError> {
         let new = self.load()?;
         let (mut values, wanted) = (table_of(&self.settings.values)?, table_of(&new.values)?);
         let mut differing = keys();
         differing.retain(|key| values.get(key) != wanted.get(key));
         check(&new, &differing)?;
-        let live = keys_with(Scope::LiveOnHost);
+        let live = keys_with(ReloadScope::LiveOnHost);
         let (applied, mut needs_restart): (Vec<_>, Vec<_>) =
             differing.into_iter().partition(|key| live.contains(key));
         for key in &applied {
@@ -204,7 +204,7 @@ impl Running {
     }
 
     /// Names the file explicitly, so that one that is gone or unreadable is an error and does not reset all settings.
-    fn load(&self) -> Result<Settings, Failure> {
+    fn load(&self) -> Result<Settings, ExitError> {
         let mut flags = Flags::clone(&self.settings.flags);
         let default = || {
             (!flags.is_isolated && Path::new(DEFAULT_PATH).exists()).then(|| DEFAULT_PATH.into())
@@ -214,7 +214,7 @@ impl Running {
             .as_ref()
             .filter(|path| path.exists() && !path.is_file())
         {
-            return Err(Failure::usage(format!(
+            return Err(ExitError::usage(format!(
                 "{} is not a regular file and cannot be read again; restart the node",
                 pipe.display()
             )));
@@ -225,7 +225,7 @@ impl Running {
 }
 
 /// Validates the changed settings. The others may name files that only the start needed, or that come later.
-fn check(new: &Settings, changed: &[String]) -> Result<(), Failure> {
+fn check(new: &Settings, changed: &[String]) -> Result<(), ExitError> {
     let mut values = table_of(&new.values)?;
     values.retain(|key, _| changed.iter().any(|changed| changed == key));
     let mut only_changed = new.clone();
@@ -237,7 +237,7 @@ fn check(new: &Settings, changed: &[String]) -> Result<(), Failure> {
     {
         faults.extend(key::membership(new).err());
     }
-    Failure::if_any(faults)
+    ExitError::if_any(faults)
 }
 
 /// Returns `None` for a pipe, which can be read only once.
@@ -262,7 +262,7 @@ mod tests {
     /// Starts with the first file and `flags`, and reloads each further one. Returns the results and the last values.
     fn reloads(flags: &[&str], files: &[&str]) -> (Vec<String>, NodeArgs) {
         let folder = TempDir::new().unwrap();
-        let mut running = Running::new(load(&folder, files[0], flags).unwrap(), &Membership::Alone);
+        let mut running = Running::new(load(&folder, files[0], flags).unwrap(), &KeySource::Alone);
         let mut results = Vec::new();
         for &text in &files[1..] {
             fs::write(folder.path().join("dfnode.toml"), text).unwrap();
@@ -339,7 +339,7 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let (path, key) = (folder.path().join("key"), Token::generate());
         fs::write(&path, key.to_string()).unwrap();
-        let membership = Membership::Keyed(ClusterKeys::new(key), KeyOrigin::File(path.clone()));
+        let membership = KeySource::Keyed(ClusterKeys::new(key), KeyOrigin::File(path.clone()));
         let running = Running::new(load(&folder, "", &[]).unwrap(), &membership);
         assert!(running.read().unwrap().1.needs_restart.is_empty());
         fs::write(&path, Token::generate().to_string()).unwrap();
@@ -350,7 +350,7 @@ mod tests {
     fn a_file_that_is_no_file_is_refused() {
         let mut settings = loaded("", &[]);
         settings.file = Some("/dev/null".into());
-        let running = Running::new(settings, &Membership::Alone);
+        let running = Running::new(settings, &KeySource::Alone);
         let why = running.read().unwrap_err().error.to_string();
         assert!(why.contains("not a regular file"), "{why}");
     }

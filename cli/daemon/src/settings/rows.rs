@@ -2,7 +2,7 @@
 
 /// When a changed setting takes effect, and who may change it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scope {
+pub enum ReloadScope {
     /// The row belongs to the command line or to the file, but sets nothing in the node.
     NoSetting,
     /// The host sets it, and a change needs a restart.
@@ -35,7 +35,7 @@ macro_rules! settings {
 
         impl NodeArgs {
             /// The name and the scope of each row.
-            pub(super) const ROWS: &[(&str, Scope)] = &[$((stringify!($name), Scope::$scope)),+];
+            pub(super) const ROWS: &[(&str, ReloadScope)] = &[$((stringify!($name), ReloadScope::$scope)),+];
 
             /// The defaults that the rows name.
             pub fn constant_defaults() -> Self {

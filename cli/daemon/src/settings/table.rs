@@ -27,9 +27,9 @@ use super::folder::FolderOrOff;
 use super::get::GetOptions;
 use super::log::LogFormat;
 use super::rate::{Rate, text_or_number};
-use super::rows::{Scope, is_unset, settings};
+use super::rows::{ReloadScope, is_unset, settings};
 use super::values::StoreFolder;
-use super::values::{Advertised, Endpoint, Span, StatusAddr};
+use super::values::{AdvertisedAddress, DurationValue, JoinAddress, StatusAddr};
 use crate::config::absolute;
 use crate::log::DEFAULT_LEVEL;
 
@@ -39,7 +39,7 @@ pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(50);
 settings! {
     /// Join the cluster through this member; all addresses of a name are used
     #[arg(long, value_name = "HOST[:PORT]", env = "DFNODE_JOIN", value_delimiter = ',')]
-    join: Vec<Endpoint>, LiveOnHost;
+    join: Vec<JoinAddress>, LiveOnHost;
 
     /// A file of members to join, one per line; it is reloaded when it changes
     #[arg(long, value_name = "FILE", env = "DFNODE_JOIN_FILE")]
@@ -86,7 +86,7 @@ settings! {
 
     /// The address to advertise to peers instead of this host's own, for example behind NAT
     #[arg(long, value_name = "ADDR", env = "DFNODE_ADVERTISE", value_delimiter = ',')]
-    advertise: Vec<Advertised>, Restart;
+    advertise: Vec<AdvertisedAddress>, Restart;
 
     /// The address of the status page and metrics, or `off`; anyone who can reach it can read them [default:
     /// 127.0.0.1:65002]
@@ -143,7 +143,7 @@ settings! {
 
     /// Evict files that have been unused for this long [default: only when space is needed]
     #[arg(long, value_name = "TIME", env = "DFNODE_CACHE_TTL")]
-    cache_ttl: Option<Span>, LiveInCluster;
+    cache_ttl: Option<DurationValue>, LiveInCluster;
 
     /// Keep a copy of every file in the cache, instead of reading large ones from their outputs
     #[arg(long, env = "DFNODE_NO_HARD_LINKS", bool_flag())]
@@ -151,7 +151,7 @@ settings! {
 
     /// On SIGTERM or Ctrl-C, serve on until the node is idle, but at most this long [default: 50s]
     #[arg(long, value_name = "TIME", env = "DFNODE_DRAIN_TIMEOUT")]
-    drain_timeout: Option<Span> = Span(DRAIN_TIMEOUT), LiveInCluster;
+    drain_timeout: Option<DurationValue> = DurationValue(DRAIN_TIMEOUT), LiveInCluster;
 
     /// How many nodes may read one file from its source at once [default: 16]
     #[arg(long, value_name = "COUNT", env = "DFNODE_SOURCE_CONCURRENCY")]
@@ -159,7 +159,7 @@ settings! {
 
     /// Revalidate a cached file with its source if the last check is older than this [default: 1m]
     #[arg(long, value_name = "TIME", env = "DFNODE_MAX_AGE")]
-    max_age: Option<Span>, LiveInCluster;
+    max_age: Option<DurationValue>, LiveInCluster;
 
     /// Limit the shares of each user of this host, as in `size=100G,ttl=30d`; `off` refuses all new shares [default:
     /// unlimited]
@@ -364,13 +364,13 @@ impl NodeArgs {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::{Scope, keys_with};
+    use crate::settings::{ReloadScope, keys_with};
 
     /// Operators gain power over every host with each key that is added here.
     #[test]
     fn the_cluster_sets_exactly_these_keys() {
         assert_eq!(
-            keys_with(Scope::LiveInCluster),
+            keys_with(ReloadScope::LiveInCluster),
             [
                 "no-compression",
                 "total-limit",

@@ -42,10 +42,10 @@ pub fn wrong<T>(what: impl Into<String>) -> Result<T, ValueError> {
 /// A duration such as `5m`, `1h 30m` or `90` (seconds).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Span(pub Duration);
-as_text!(Span);
+pub struct DurationValue(pub Duration);
+as_text!(DurationValue);
 
-impl FromStr for Span {
+impl FromStr for DurationValue {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
@@ -61,7 +61,7 @@ impl FromStr for Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for DurationValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         humantime::format_duration(self.0).fmt(f)
     }
@@ -70,14 +70,14 @@ impl fmt::Display for Span {
 /// A member's address, with its original text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Endpoint {
+pub struct JoinAddress {
     text: String,
     /// The parsed address.
     pub target: JoinTarget,
 }
-as_text!(Endpoint);
+as_text!(JoinAddress);
 
-impl FromStr for Endpoint {
+impl FromStr for JoinAddress {
     type Err = ParseTargetError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -89,7 +89,7 @@ impl FromStr for Endpoint {
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for JoinAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
@@ -132,15 +132,15 @@ impl fmt::Display for StoreFolder {
 /// An address advertised to peers, with an optional port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Advertised {
+pub struct AdvertisedAddress {
     /// The address.
     pub ip: IpAddr,
     /// The port, if it is not the one listened on.
     pub port: Option<u16>,
 }
-as_text!(Advertised);
+as_text!(AdvertisedAddress);
 
-impl FromStr for Advertised {
+impl FromStr for AdvertisedAddress {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
@@ -159,7 +159,7 @@ impl FromStr for Advertised {
     }
 }
 
-impl fmt::Display for Advertised {
+impl fmt::Display for AdvertisedAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.port {
             Some(port) => SocketAddr::new(self.ip, port).fmt(f),
@@ -205,9 +205,9 @@ impl fmt::Display for StatusAddr {
 /// Names of query parameters that do not select content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub struct Filter(pub Vec<String>);
+pub struct IgnoredQueryParams(pub Vec<String>);
 
-impl From<String> for Filter {
+impl From<String> for IgnoredQueryParams {
     fn from(text: String) -> Self {
         Self(
             text.split('&')
@@ -218,15 +218,15 @@ impl From<String> for Filter {
     }
 }
 
-impl From<Filter> for String {
-    fn from(filter: Filter) -> Self {
+impl From<IgnoredQueryParams> for String {
+    fn from(filter: IgnoredQueryParams) -> Self {
         filter.0.join("&")
     }
 }
 
 /// Reads `k1&k2`.
-pub fn filter(text: &str) -> Result<Filter, ValueError> {
-    Ok(Filter::from(text.to_owned()))
+pub fn filter(text: &str) -> Result<IgnoredQueryParams, ValueError> {
+    Ok(IgnoredQueryParams::from(text.to_owned()))
 }
 
 #[cfg(test)]
@@ -244,12 +244,12 @@ mod tests {
         ] {
             assert_eq!(
                 text.parse(),
-                Ok(Span(Duration::from_secs(seconds))),
+                Ok(DurationValue(Duration::from_secs(seconds))),
                 "{text}"
             );
         }
-        assert!("soon".parse::<Span>().is_err());
-        assert!("-5s".parse::<Span>().is_err());
+        assert!("soon".parse::<DurationValue>().is_err());
+        assert!("-5s".parse::<DurationValue>().is_err());
     }
 
     #[test]
@@ -262,7 +262,7 @@ mod tests {
             "2001:db8::1",
             "[2001:db8::1]:7000",
         ] {
-            assert!(sound.parse::<Endpoint>().is_ok(), "{sound}");
+            assert!(sound.parse::<JoinAddress>().is_ok(), "{sound}");
         }
         for unsound in [
             "",
@@ -274,7 +274,7 @@ mod tests {
             "peer a",
             "peer-a:x",
         ] {
-            assert!(unsound.parse::<Endpoint>().is_err(), "{unsound}");
+            assert!(unsound.parse::<JoinAddress>().is_err(), "{unsound}");
         }
     }
 
@@ -300,17 +300,23 @@ mod tests {
     #[test]
     fn values_round_trip_through_text() {
         assert_eq!(
-            "192.0.2.7".parse::<Advertised>().unwrap().to_string(),
+            "192.0.2.7"
+                .parse::<AdvertisedAddress>()
+                .unwrap()
+                .to_string(),
             "192.0.2.7"
         );
         assert_eq!(
-            "[2001:db8::1]:7".parse::<Advertised>().unwrap().to_string(),
+            "[2001:db8::1]:7"
+                .parse::<AdvertisedAddress>()
+                .unwrap()
+                .to_string(),
             "[2001:db8::1]:7"
         );
         assert_eq!("off".parse::<StatusAddr>().unwrap().to_string(), "off");
         assert_eq!(
-            Span(Duration::from_mins(90)).to_string().parse(),
-            Ok(Span(Duration::from_mins(90)))
+            DurationValue(Duration::from_mins(90)).to_string().parse(),
+            Ok(DurationValue(Duration::from_mins(90)))
         );
     }
 }

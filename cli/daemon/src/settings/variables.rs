@@ -4,7 +4,7 @@ use std::error::Error as _;
 
 use clap::Arg;
 
-use crate::exit::Failure;
+use crate::exit::ExitError;
 
 /// Returns the environment variable for `key`.
 pub fn variable_of(key: &str) -> String {
@@ -12,7 +12,7 @@ pub fn variable_of(key: &str) -> String {
 }
 
 /// Returns the error in the value of an argument's environment variable, if there is one.
-pub fn variable_error(argument: &Arg) -> Option<Failure> {
+pub fn variable_error(argument: &Arg) -> Option<ExitError> {
     let name = argument.get_env()?;
     std::env::var_os(name).filter(|value| !value.is_empty())?;
     let alone = clap::Command::new("dfnode").arg(argument.clone());
@@ -20,7 +20,7 @@ pub fn variable_error(argument: &Arg) -> Option<Failure> {
     let why = error
         .source()
         .map_or_else(|| error.kind().to_string(), ToString::to_string);
-    Some(Failure::usage(format!("{}: {why}", name.display())))
+    Some(ExitError::usage(format!("{}: {why}", name.display())))
 }
 
 /// Makes `command` and its subcommands treat empty environment variables as unset. `config check` does so

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use self::variables::Export;
+use self::variables::ExporterConfig;
 
 /// The limit on the spans in one request, and the pause after a request with fewer.
 const MAX_BATCH: usize = 512;
@@ -34,7 +34,7 @@ const GRPC_PORT: u16 = 4317;
 /// follow is only a warning.
 pub(crate) fn start(node: &Handle, host_name: &str) {
     let variable = |name: &str| std::env::var(name).ok();
-    let started = Export::read(&variable, host_name).and_then(|export| {
+    let started = ExporterConfig::read(&variable, host_name).and_then(|export| {
         let Some(export) = export else { return Ok(()) };
         let dialer = Dialer::new(DialConfig {
             routes: Arc::clone(node.routes()),
@@ -53,7 +53,7 @@ pub(crate) fn start(node: &Handle, host_name: &str) {
 }
 
 async fn send_all(
-    export: Export,
+    export: ExporterConfig,
     client: HttpClient,
     mut spans: mpsc::Receiver<Span>,
     metrics: Metrics,
@@ -85,7 +85,7 @@ async fn send_all(
     }
 }
 
-async fn send(export: &Export, client: &HttpClient, body: Vec<u8>) -> anyhow::Result<()> {
+async fn send(export: &ExporterConfig, client: &HttpClient, body: Vec<u8>) -> anyhow::Result<()> {
     let body = Full::new(body.into()).map_err(|never| match never {});
     let mut request = Request::post(export.url.as_str()).body(body.boxed_unsync())?;
     let headers = request.headers_mut();

@@ -16,7 +16,7 @@ use crate::text_file;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where and how spans are sent.
-pub(super) struct Export {
+pub(super) struct ExporterConfig {
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
     pub(super) timeout: Duration,
@@ -32,7 +32,7 @@ type Variable = (String, String);
 
 struct Variables<'a>(&'a dyn Fn(&str) -> Option<String>);
 
-impl Export {
+impl ExporterConfig {
     /// Returns `None` if no traces are wanted.
     pub(super) fn read(
         variable: &dyn Fn(&str) -> Option<String>,
@@ -163,14 +163,14 @@ mod tests {
     use super::*;
 
     /// Reads lines of `NAME=VALUE`, in which `*` stands for the exporter's prefix. The last of a name counts.
-    fn read(lines: &str) -> Result<Option<Export>> {
+    fn read(lines: &str) -> Result<Option<ExporterConfig>> {
         let lines =
             format!("*ENDPOINT=http://c:4318/base/\n{lines}").replace('*', "OTEL_EXPORTER_OTLP_");
         let variable = |name: &str| {
             let value = |line: &str| Some(line.strip_prefix(name)?.strip_prefix('=')?.to_owned());
             lines.lines().rev().find_map(value)
         };
-        Export::read(&variable, "h1")
+        ExporterConfig::read(&variable, "h1")
     }
 
     #[test]

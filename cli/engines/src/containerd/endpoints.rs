@@ -8,8 +8,8 @@ use super::planner::Planner;
 use crate::authorities;
 use crate::documents::{self, strings};
 use crate::finding::Finding;
-use crate::hosts_file::{Obstacle, is_plain_http, is_registry, server_name};
-use crate::plan::Scope;
+use crate::hosts_file::{UnservedReason, is_plain_http, is_registry, server_name};
+use crate::plan::AffectedPulls;
 
 impl Planner<'_> {
     /// Adds the node to `registry.mirrors`, where `config_path` cannot be used.
@@ -39,8 +39,8 @@ impl Planner<'_> {
                 .any(|url| is_registry(url, registry) && is_plain_http(url))
             {
                 self.plan.manual.push((
-                    Scope::Some,
-                    Obstacle::Insecure.finding(registry, &file.path),
+                    AffectedPulls::Some,
+                    UnservedReason::Insecure.finding(registry, &file.path),
                 ));
                 continue;
             }
@@ -53,7 +53,7 @@ impl Planner<'_> {
                 .collect();
             if !names.is_empty() {
                 self.plan.lacks(
-                    Scope::Some,
+                    AffectedPulls::Some,
                     format!(
                         "images of {registry} are not shared if they come from {}, because the node cannot read through registry.mirrors",
                         names.join(" or ")
@@ -97,13 +97,15 @@ impl Planner<'_> {
                     .filter(|path| !path.is_empty())
             };
             if tls("insecure_skip_verify").and_then(Item::as_bool) == Some(true) {
-                self.plan
-                    .manual
-                    .push((Scope::Some, Obstacle::Insecure.finding(registry, source)));
+                self.plan.manual.push((
+                    AffectedPulls::Some,
+                    UnservedReason::Insecure.finding(registry, source),
+                ));
             } else if file("cert_file").is_some() {
-                self.plan
-                    .manual
-                    .push((Scope::Some, Obstacle::Credentials.finding(registry, source)));
+                self.plan.manual.push((
+                    AffectedPulls::Some,
+                    UnservedReason::Credentials.finding(registry, source),
+                ));
             } else if let Some(authority) = file("ca_file") {
                 let (server, files) = (server_name(registry), [authority.into()]);
                 let plan = &mut self.plan;
@@ -119,8 +121,8 @@ impl Planner<'_> {
         registries.extend(self.config.registries("auths"));
         for registry in registries.keys() {
             let finding =
-                Obstacle::Credentials.finding(registry, &self.config.registry_file().path);
-            self.plan.manual.push((Scope::Some, finding));
+                UnservedReason::Credentials.finding(registry, &self.config.registry_file().path);
+            self.plan.manual.push((AffectedPulls::Some, finding));
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use crate::engine::{CONTAINERD_ROOT, MARK};
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::service;
 
 /// The drop-in of the node's unit.
@@ -17,7 +17,7 @@ pub(crate) const RESTART: &str = "systemctl daemon-reload && systemctl restart d
 const CONTENT: &str = "io.containerd.content.v1.content";
 
 /// Adds the drop-in to `plan`, if the host has the node's unit.
-pub(super) fn plan(context: &Context<'_>, plan: &mut Plan) {
+pub(super) fn plan(context: &PlanInput<'_>, plan: &mut Plan) {
     let host = &context.host;
     let Some(root) = context
         .containerd_root
@@ -44,7 +44,7 @@ pub(super) fn plan(context: &Context<'_>, plan: &mut Plan) {
     let change = Change {
         path: DROP_IN.into(),
         text: format!("{MARK}\n{excerpt}\n"),
-        scope: Scope::Layers,
+        scope: AffectedPulls::Layers,
         problem: "the service dfnode needs read access to containerd's layers, to offer them to the cluster".to_owned(),
         excerpt,
     };

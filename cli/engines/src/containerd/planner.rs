@@ -6,10 +6,10 @@ use super::config::{Config, File};
 use super::installation::Installation;
 use crate::engine::Mode;
 use crate::finding::Finding;
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 
 pub(super) struct Planner<'a> {
-    pub(super) context: &'a Context<'a>,
+    pub(super) context: &'a PlanInput<'a>,
     pub(super) installation: &'a Installation,
     pub(super) config: Config,
     pub(super) plan: Plan,
@@ -17,7 +17,7 @@ pub(super) struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     pub(super) fn new(
-        context: &'a Context<'a>,
+        context: &'a PlanInput<'a>,
         installation: &'a Installation,
         mode: Mode,
     ) -> Result<Self, Finding> {
@@ -51,12 +51,12 @@ impl<'a> Planner<'a> {
 
     pub(super) fn change(&mut self, file: File, problem: String, excerpt: String) {
         if let Some(remedy) = self.generated_remedy() {
-            return self.plan.lacks(Scope::All, problem, remedy);
+            return self.plan.lacks(AffectedPulls::All, problem, remedy);
         }
         let change = Change {
             text: file.document.to_string(),
             path: file.path,
-            scope: Scope::All,
+            scope: AffectedPulls::All,
             problem,
             excerpt,
         };

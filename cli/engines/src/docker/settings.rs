@@ -26,7 +26,7 @@ const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_INFO_BYTES: u64 = 1 << 20;
 
 /// dockerd's effective settings.
-pub(super) struct Docker {
+pub(super) struct DockerSettings {
     /// Its variables include the proxies from flags and `daemon.json`.
     pub(super) service: Service,
     pub(super) process: Option<Process>,
@@ -38,7 +38,7 @@ pub(super) struct Docker {
     pub(super) info: Option<Value>,
 }
 
-impl Docker {
+impl DockerSettings {
     pub(super) fn load(host: &Host) -> Result<Self, Finding> {
         let mut service = Service::load(host, "docker");
         let process = Process::daemons(host, "dockerd").next();

@@ -13,20 +13,20 @@ use super::entry::{Entry, is_loopback, is_plain_http, is_registry, server_name};
 use crate::engine::DEFAULT_HOSTS;
 use crate::finding::Finding;
 use crate::host::Host;
-use crate::plan::Context;
+use crate::plan::PlanInput;
 
 /// The node refuses a request that names more mirrors.
 const MAX_MIRRORS: usize = 16;
 
 /// Why the node cannot serve a registry.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Obstacle {
+pub(crate) enum UnservedReason {
     Insecure,
     Credentials,
     OtherServer,
 }
 
-impl Obstacle {
+impl UnservedReason {
     /// Describes the obstacle for a registry that `source` configures.
     pub(crate) fn finding(self, registry: &str, source: &Path) -> Finding {
         let (cause, remedy) = match self {
@@ -75,10 +75,10 @@ pub(crate) struct Route {
 impl Route {
     /// Finds the route for the registry that `file` configures.
     pub(crate) fn of(
-        context: &Context<'_>,
+        context: &PlanInput<'_>,
         file: &HostsFile,
         registry: &str,
-    ) -> Result<Self, Obstacle> {
+    ) -> Result<Self, UnservedReason> {
         let mut others = file.mirrors();
         others.retain(|entry| !context.is_node(entry.url));
         let mut server = file.server();
@@ -92,7 +92,7 @@ impl Route {
             .position(|entry| is_own(entry) && serves_all(entry));
         let last = end.map_or(server, |index| others[index]);
         if !serves_all(&last) {
-            return Err(Obstacle::OtherServer);
+            return Err(UnservedReason::OtherServer);
         }
         let mut route = Self {
             registry_url: registry_url(last, registry)?,
@@ -116,7 +116,7 @@ impl Route {
         let headers = last.headers();
         // The node would send the registry's headers, which may hold credentials, to the mirrors too.
         if !headers.is_empty() && !route.mirrors.is_empty() {
-            return Err(Obstacle::Credentials);
+            return Err(UnservedReason::Credentials);
         }
         let copy = |(name, value): (&str, &Item)| (name.to_owned(), value.clone());
         route.headers = headers.into_iter().map(copy).collect();
@@ -147,25 +147,27 @@ impl Route {
 }
 
 /// Fails if the engine reaches the registry in a way that the node cannot.
-fn check_access(entry: Entry<'_>) -> Result<(), Obstacle> {
+fn check_access(entry: Entry<'_>) -> Result<(), UnservedReason> {
     let mut headers = entry.headers().into_iter();
     if entry.is_unverified() {
-        Err(Obstacle::Insecure)
+        Err(UnservedReason::Insecure)
     } else if entry.has_client_certificate()
         || headers.any(|(name, _)| name.eq_ignore_ascii_case("authorization"))
     {
-        Err(Obstacle::Credentials)
+        Err(UnservedReason::Credentials)
     } else {
         Ok(())
     }
 }
 
-fn registry_url(entry: Entry<'_>, registry: &str) -> Result<Option<String>, Obstacle> {
+fn registry_url(entry: Entry<'_>, registry: &str) -> Result<Option<String>, UnservedReason> {
     if entry.url.is_empty() {
         return Ok(None);
     }
-    let root = entry.api_root().ok_or(Obstacle::OtherServer)?;
-    let url = root.strip_suffix("/v2").ok_or(Obstacle::OtherServer)?;
+    let root = entry.api_root().ok_or(UnservedReason::OtherServer)?;
+    let url = root
+        .strip_suffix("/v2")
+        .ok_or(UnservedReason::OtherServer)?;
     let is_local_tls = is_loopback(url) && url.starts_with("https://");
     let is_assumed = is_registry(entry.url, registry) && !is_plain_http(url) && !is_local_tls;
     Ok((!is_assumed).then(|| url.to_owned()))

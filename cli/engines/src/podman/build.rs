@@ -11,7 +11,7 @@ use super::drop_in::Edit;
 use super::settings::Settings;
 use crate::documents::strings;
 use crate::engine::MARK;
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 
 const SCRIPTS: &str = "/etc/containers/dfnode";
 /// Where podman looks for a runtime, in its order.
@@ -27,7 +27,7 @@ const RUNTIME_FOLDERS: [&str; 7] = [
 const PROBLEM: &str = "`podman build` would give its containers a proxy that they cannot reach";
 
 /// Plans the scripts, and returns the keys to set in `containers.conf`.
-pub(super) fn plan(context: &Context<'_>, plan: &mut Plan, settings: &Settings) -> Vec<Edit> {
+pub(super) fn plan(context: &PlanInput<'_>, plan: &mut Plan, settings: &Settings) -> Vec<Edit> {
     let get = |keys: &[&str]| settings.get(keys).map(|(_, item)| item);
     let mut edits = Vec::new();
     let runtimes = ["crun", "runc"];
@@ -36,7 +36,7 @@ pub(super) fn plan(context: &Context<'_>, plan: &mut Plan, settings: &Settings) 
         .find(|name| !runtimes.contains(name))
     {
         plan.lacks(
-            Scope::Some,
+            AffectedPulls::Some,
             format!("with the runtime {other}, {PROBLEM}"),
             "build with --http-proxy=false",
         );
@@ -64,7 +64,7 @@ pub(super) fn plan(context: &Context<'_>, plan: &mut Plan, settings: &Settings) 
         let change = Change {
             path: Path::new(&path).to_owned(),
             text: script(runtime, &context.url()),
-            scope: Scope::Some,
+            scope: AffectedPulls::Some,
             problem: PROBLEM.to_owned(),
             excerpt: format!(
                 "a script that removes the proxy from build steps, then runs {runtime}"

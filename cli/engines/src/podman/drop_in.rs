@@ -10,7 +10,7 @@ use crate::documents::{self, strings};
 use crate::engine::MARK;
 use crate::finding::Finding;
 use crate::host::file_name;
-use crate::plan::{Change, Context, Plan, Scope};
+use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::proxy_mode;
 use crate::variables::Variables;
 
@@ -24,11 +24,11 @@ const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/b
 
 /// Plans `drop_in`, and the later files that would override it. `scope` says whose pulls depend on them.
 pub(super) fn plan(
-    context: &Context<'_>,
+    context: &PlanInput<'_>,
     plan: &mut Plan,
     settings: &Settings,
     drop_in: &Path,
-    scope: Scope,
+    scope: AffectedPulls,
 ) -> Result<(), Finding> {
     let host = &context.host;
     let present = settings.variables(Variables::default());
@@ -77,7 +77,7 @@ pub(super) fn plan(
             )
         } else {
             let problem = "podman's settings for containers and builds are not up to date";
-            (Scope::Some, problem)
+            (AffectedPulls::Some, problem)
         };
         let text = if host.has(path) {
             document.to_string()

@@ -10,7 +10,7 @@ use dfnode_node::text::read_bytes;
 use url::Url;
 
 use super::file::MAX_SUMS_BYTES;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// Where a checksum file is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(in crate::get) enum ChecksumLocation {
 
 impl ChecksumLocation {
     /// Resolves the value of `--digest-from` for a download of `url`.
-    pub(in crate::get) fn of(text: &str, url: &Url) -> Result<Self, Failure> {
+    pub(in crate::get) fn of(text: &str, url: &Url) -> Result<Self, ExitError> {
         let path = PathBuf::from(text);
         let is_here = path.exists() && !path.is_dir();
         let is_path = ["/", "./", "../"]
@@ -36,7 +36,7 @@ impl ChecksumLocation {
             return Ok(Self::Local(path));
         }
         let invalid =
-            |why: &str| Failure::usage(format!("--digest-from is not a valid URL: {why}"));
+            |why: &str| ExitError::usage(format!("--digest-from is not a valid URL: {why}"));
         let url = url
             .join(text)
             .map_err(|error| invalid(&error.to_string()))?;
@@ -46,7 +46,7 @@ impl ChecksumLocation {
                 .map_err(|()| invalid("write file:///PATH"))?;
             return Ok(Self::Local(path));
         }
-        check_scheme(&url).map_err(|error| Failure::new(Exit::Usage, error))?;
+        check_scheme(&url).map_err(|error| ExitError::new(Exit::Usage, error))?;
         Ok(if is_here {
             Self::Either(url, path)
         } else {

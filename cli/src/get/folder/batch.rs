@@ -20,7 +20,7 @@ use super::paging::RemainingPages;
 use super::plan::{self, Plan};
 use super::{dry_run, listed_files, progress_report, unlisted_files};
 use crate::args::{GetArgs, GetOptions};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::{CommandContext, options};
 use crate::get::output::{default_name, is_stdout, remove_strays};
 use crate::get::packs::FileQueue;
@@ -80,7 +80,7 @@ struct BatchTotals {
     planned: usize,
     files: usize,
     unchanged: usize,
-    missing: Vec<(PathBuf, Failure)>,
+    missing: Vec<(PathBuf, ExitError)>,
     notes: BTreeSet<String>,
     is_json: bool,
     /// Whether further files are not tried.
@@ -89,14 +89,14 @@ struct BatchTotals {
     is_listing: bool,
 }
 
-pub(crate) async fn command(args: &GetArgs, mut dfget: DfgetOptions) -> Result<Exit, Failure> {
+pub(crate) async fn command(args: &GetArgs, mut dfget: DfgetOptions) -> Result<Exit, ExitError> {
     if args.range.is_some() || args.checksum().is_some() || args.digest_from.is_some() {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "a digest or a range describes one file, and cannot be used with several; leave it out, or give the URL of one file without --dry-run or flags for folders",
         ));
     }
     if args.output.as_deref().is_some_and(is_stdout) {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "for several files the output must be a folder",
         ));
     }
@@ -129,22 +129,22 @@ pub(crate) async fn command(args: &GetArgs, mut dfget: DfgetOptions) -> Result<E
     outcome
 }
 
-fn urls(args: &GetArgs) -> Result<Vec<Url>, Failure> {
+fn urls(args: &GetArgs) -> Result<Vec<Url>, ExitError> {
     let mut urls = args.urls.clone();
     if let Some(path) = &args.folder.input {
         let text = text_file::read_up_to(path, MAX_LIST_BYTES);
-        let text = text.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let text = text.map_err(|error| ExitError::new(Exit::Usage, error))?;
         for (index, line) in text.lines().map(without_comment).enumerate() {
             if !line.is_empty() {
                 let wrong = |error| {
-                    Failure::usage(format!("{}, line {}: {error}", path.display(), index + 1))
+                    ExitError::usage(format!("{}, line {}: {error}", path.display(), index + 1))
                 };
                 urls.push(value_parsers::source_url(line).map_err(wrong)?);
             }
         }
     }
     if urls.is_empty() {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "the list has no URL; write one on each line",
         ));
     }
@@ -165,7 +165,7 @@ async fn run(
     urls: &[Url],
     dfget: &DfgetOptions,
     progress: &mut Progress,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let started = Clock::now();
     let may_stream = !args.folder.dry_run && dfget.max_files.is_none();
     let making = plan::make(shared, args, options, urls, &dfget.selection, may_stream).boxed();
@@ -269,7 +269,7 @@ async fn run(
 }
 
 /// Names a complete snapshot. Returns a note if it must stay without a name, which misleads no program.
-fn publish(snapshot: &Snapshot) -> Result<Option<String>, Failure> {
+fn publish(snapshot: &Snapshot) -> Result<Option<String>, ExitError> {
     use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     match snapshot.publish() {
         Err(error)
@@ -291,7 +291,7 @@ fn print_plan(
     dfget: &DfgetOptions,
     is_json: bool,
     is_quiet: bool,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let mut files = Vec::new();
     for (path, item) in &plan.items {
         let snapshot = plan.bases[item.base].1.as_ref();
@@ -316,7 +316,7 @@ fn print_plan(
 
 impl BatchTotals {
     /// Prints a file's line of JSON. The downloads go on if its reader has left.
-    fn print(&self, report: &Report) -> Result<(), Failure> {
+    fn print(&self, report: &Report) -> Result<(), ExitError> {
         if !self.is_json {
             return Ok(());
         }
@@ -332,7 +332,7 @@ impl BatchTotals {
         plan: &mut Plan,
         rest: Option<&mut RemainingPages<'_>>,
         urls: &[Url],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         if let Some(rest) = rest {
             rest.admit(plan);
         }
@@ -350,7 +350,7 @@ impl BatchTotals {
         batch: Batch<'_>,
         plan: &mut Plan,
         rest: &mut Option<RemainingPages<'_>>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let Batch { shared, urls, .. } = batch;
         let mut tidied = BTreeSet::new();
         loop {
@@ -368,7 +368,7 @@ impl BatchTotals {
             let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();
             batch.progress.show_total(total.filter(|_| is_last));
             let listing = async {
-                Ok::<_, Failure>(match &mut *rest {
+                Ok::<_, ExitError>(match &mut *rest {
                     Some(rest) => Box::pin(rest.next(shared, plan, batch.limit)).await,
                     None => Ok(None),
                 })
@@ -400,7 +400,7 @@ impl BatchTotals {
         }
     }
 
-    async fn download(&mut self, batch: Batch<'_>, plan: &Plan) -> Result<(), Failure> {
+    async fn download(&mut self, batch: Batch<'_>, plan: &Plan) -> Result<(), ExitError> {
         let Batch {
             shared,
             progress,
@@ -452,7 +452,7 @@ impl BatchTotals {
                 self.is_hopeless |= is_hopeless;
                 if is_hopeless && !left.is_empty() {
                     let why =
-                        |what: &str| Failure::from(anyhow!("{what} not tried, or not finished"));
+                        |what: &str| ExitError::from(anyhow!("{what} not tried, or not finished"));
                     for (path, item) in &left {
                         self.print(&Report::failed(&item.entry.url, path, &why("it was")))?;
                     }
@@ -472,7 +472,7 @@ impl BatchTotals {
             progress.show_count(self.files, self.planned, self.is_listing);
         }
         for path in listed_files::merged(plan.items.keys()) {
-            let failure = Failure::from(anyhow!(listed_files::MERGED));
+            let failure = ExitError::from(anyhow!(listed_files::MERGED));
             self.print(&Report::failed(&plan.items[path].entry.url, path, &failure))?;
             self.missing.push((path.clone(), failure));
         }
@@ -480,12 +480,12 @@ impl BatchTotals {
     }
 
     /// Fails with the exit code of the first file that is missing.
-    fn outcome(self) -> Result<Exit, Failure> {
+    fn outcome(self) -> Result<Exit, ExitError> {
         let planned = self.planned;
         let Some((_, first)) = self.missing.first() else {
             return Ok(Exit::Ok);
         };
-        let line = |failure: &Failure| format!("{:#}", failure.error);
+        let line = |failure: &ExitError| format!("{:#}", failure.error);
         let is_one_reason = self
             .missing
             .iter()
@@ -501,18 +501,18 @@ impl BatchTotals {
                 "none of the {planned} files could be downloaded: {}",
                 line(first)
             );
-            return Err(Failure::new(first.exit, what));
+            return Err(ExitError::new(first.exit, what));
         }
         let what = anyhow!(
             "some files are missing; run the same command again to retry them{}",
             by_reason(&self.missing)
         );
-        Err(Failure::new(first.exit, what))
+        Err(ExitError::new(first.exit, what))
     }
 }
 
 /// One line for each reason, with the files that are `missing` because of it.
-fn by_reason(missing: &[(PathBuf, Failure)]) -> String {
+fn by_reason(missing: &[(PathBuf, ExitError)]) -> String {
     let mut groups: Vec<(String, Vec<String>)> = Vec::new();
     for (path, failure) in missing.iter().take(MAX_NAMED) {
         let path = path.to_string_lossy().replace(char::is_control, "?");
@@ -545,7 +545,7 @@ mod tests {
     #[test]
     fn each_reason_is_printed_once() {
         let missing = [("a", "gated"), ("b", "gone"), ("c", "gated")];
-        let missing = missing.map(|(path, why)| (PathBuf::from(path), Failure::usage(why)));
+        let missing = missing.map(|(path, why)| (PathBuf::from(path), ExitError::usage(why)));
         assert_eq!(by_reason(&missing), "\n  a, c: gated\n  b: gone");
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::listing;
 use super::plan::{Item, Plan};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
 use crate::print;
 
@@ -24,7 +24,7 @@ const QUESTIONS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(in crate::get) async fn inspect(
     shared: &CommandContext,
     plan: &mut Plan,
-) -> Result<(), Failure> {
+) -> Result<(), ExitError> {
     let deadline = Instant::now() + QUESTIONS_TIMEOUT;
     let mut largest = BTreeMap::<usize, (&PathBuf, &mut Item)>::new();
     for (path, item) in &mut plan.items {
@@ -59,7 +59,7 @@ pub(in crate::get) async fn inspect(
 pub(in crate::get) fn print_files(
     files: &[(PathBuf, Option<u64>)],
     is_quiet: bool,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let has_sizes = io::stdout().is_terminal();
     for (path, length) in files {
         if has_sizes {

@@ -6,7 +6,7 @@ use dfnode_node::ops::Entry;
 use dfnode_source::Pause;
 
 use super::listing;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::get::context::CommandContext;
 use crate::print;
 
@@ -23,7 +23,7 @@ pub(in crate::get) async fn write(
     mut all: Option<Vec<Entry>>,
     is_part: bool,
     adds_files: bool,
-) -> Result<(), Failure> {
+) -> Result<(), ExitError> {
     if all.is_none() {
         all = list(shared, top).await;
     }

@@ -16,7 +16,7 @@ use dfnode_tracker::TaskId;
 
 use super::listed_files;
 use super::plan::{Item, Plan, lasting_name};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
 use crate::get::output::hold;
 use crate::get::output::up_to_date::{ExpectedContent, OutputPaths, has_links};
@@ -53,7 +53,7 @@ pub(in crate::get) async fn fetch<'a>(
     file: ReadyFile<'a>,
     keeps_files: bool,
     progress: Progress,
-) -> (&'a Path, Report, Result<Exit, Failure>) {
+) -> (&'a Path, Report, Result<Exit, ExitError>) {
     let (path, item, slice) = file;
     let path = path.as_path();
     let (listed, request) = ListedItem::new(plan, item);
@@ -181,7 +181,7 @@ impl<'a> ListedItem<'a> {
         &self,
         session: &mut Session<'_>,
         destination: &Destination,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let mut wanted = self.wanted(destination);
         if let Some(wanted) = &mut wanted
             && session.finds(wanted, destination).await?
@@ -197,7 +197,7 @@ impl<'a> ListedItem<'a> {
         session: &mut Session<'_>,
         destination: &Destination,
         wanted: Option<ExpectedContent>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let (plan, item, path) = (self.plan, self.item, &destination.path);
         let (entry, version) = (&item.entry, item.entry.version());
         let held = hold(destination).map_err(unwritable)?;

@@ -17,13 +17,13 @@ use anyhow::anyhow;
 use dfnode_content::catalogue::notes::is_of_nothing;
 use dfnode_content::destination::Destination;
 use dfnode_node::get::{Fetch, GetError, GetSummary};
-use dfnode_node::ops::Meaning;
+use dfnode_node::ops::StaleResolution;
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::is_hash;
 use dfnode_source::{Entry, check_scheme};
 
 use super::listing;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
 use crate::get::output::up_to_date::ExpectedContent;
 
@@ -36,7 +36,7 @@ pub(in crate::get) async fn differs(path: &Path, entry: &Entry) -> bool {
 }
 
 /// The refusal to replace `path`, which may be of the later version that `meaning` passes over.
-pub(in crate::get) fn not_overwritten(path: &Path, meaning: &Meaning) -> Failure {
+pub(in crate::get) fn not_overwritten(path: &Path, meaning: &StaleResolution) -> ExitError {
     let mut advice = "download to another place".to_owned();
     if is_hash(&meaning.version) {
         advice = format!("{advice}, or add --revision {}", meaning.version);
@@ -44,17 +44,17 @@ pub(in crate::get) fn not_overwritten(path: &Path, meaning: &Meaning) -> Failure
     let what = anyhow!(
         "{} may be newer than that of {}, so nothing was overwritten; {advice}",
         path.display(),
-        Meaning::shown(&meaning.version)
+        StaleResolution::shown(&meaning.version)
     );
-    Failure::new(Exit::SourceFailed, what)
+    ExitError::new(Exit::SourceFailed, what)
 }
 
 /// Creates a file that neither peers nor the source could give, if its digest shows that it is empty. It replaces nothing.
 pub(in crate::get) fn make_if_empty(
     destination: &Destination,
     entry: &Entry,
-    failure: Failure,
-) -> Result<(), Failure> {
+    failure: ExitError,
+) -> Result<(), ExitError> {
     let has_failed = matches!(
         failure.error.downcast_ref(),
         Some(GetError::SourceFailed { .. })
@@ -123,7 +123,7 @@ pub(in crate::get) async fn check_change(
     mut folder: Fetch,
     entry: &Entry,
     summary: &GetSummary,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, ExitError> {
     let (listed, length) = (entry.length.unwrap_or(0), summary.bytes);
     if !summary.is_unconfirmed()
         && let Ok(Some(found)) = Box::pin(listing::inspect(shared, folder.clone())).await
@@ -147,14 +147,14 @@ pub(in crate::get) async fn check_change(
             let what = anyhow!(
                 "the source has listed {listed} bytes but sends {length}, and gives no new listing; it may send an error page"
             );
-            return Err(Failure::new(Exit::SourceFailed, what));
+            return Err(ExitError::new(Exit::SourceFailed, what));
         }
         let again = page.entries.iter().find(|it| it.url == entry.url);
         if again.is_some_and(|it| (it.length, &it.tag) == (entry.length, &entry.tag)) {
             let what = anyhow!(
                 "the source lists {listed} bytes but sends {length}; a filter on the way may replace the file"
             );
-            return Err(Failure::new(Exit::SourceFailed, what));
+            return Err(ExitError::new(Exit::SourceFailed, what));
         }
         if again.is_some() || page.next.is_none() {
             break;

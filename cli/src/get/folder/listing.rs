@@ -2,20 +2,20 @@
 
 use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::{Access, Selection, local};
+use dfnode_content::{Selection, SourceAccess, local};
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_node::ops::{Inspect, Inspection, ListFolder, Meaning, Page, Recall};
+use dfnode_node::ops::{Inspect, Inspection, ListFolder, Page, Recall, StaleResolution};
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::{Pause, Redacted};
 use tokio::time::sleep;
 use url::Url;
 
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::get::context::CommandContext;
 use crate::get::progress::pause_message;
 use crate::get::request::preparer::unreadable;
-use crate::get::retry::Retries;
+use crate::get::retry::RetryBudget;
 use crate::print;
 use crate::value_parsers::helper_of;
 
@@ -26,17 +26,17 @@ pub(in crate::get) struct Listing<'a> {
     pub(in crate::get) base: &'a Fetch,
     pub(in crate::get) selection: &'a Selection,
     /// The paths in it that cannot be read.
-    pub(in crate::get) missing: Vec<(String, Failure)>,
+    pub(in crate::get) missing: Vec<(String, ExitError)>,
     /// Whether the cluster has answered for the source.
     pub(in crate::get) is_unconfirmed: bool,
     /// Why it has answered with this version.
-    pub(in crate::get) meaning: Option<Meaning>,
+    pub(in crate::get) meaning: Option<StaleResolution>,
 }
 
-impl Access for Listing<'_> {
-    type Error = Failure;
+impl SourceAccess for Listing<'_> {
+    type Error = ExitError;
 
-    fn failed(&self, _: String, error: GetError) -> Failure {
+    fn failed(&self, _: String, error: GetError) -> ExitError {
         // The source of an endless listing has not failed, so that has another exit code.
         if let GetError::SourceFailed { what } = error {
             return anyhow!(what).into();
@@ -44,7 +44,7 @@ impl Access for Listing<'_> {
         error.into()
     }
 
-    fn request(&self, _: &Url) -> Result<Fetch, Failure> {
+    fn request(&self, _: &Url) -> Result<Fetch, ExitError> {
         Ok(self.base.clone())
     }
 
@@ -53,7 +53,7 @@ impl Access for Listing<'_> {
         path: &str,
         request: Fetch,
         cursor: Option<String>,
-    ) -> Result<Option<Page>, Failure> {
+    ) -> Result<Option<Page>, ExitError> {
         let page = if request.url.scheme() == FILE_SCHEME {
             self.local_page(request.url.clone()).await
         } else {
@@ -80,7 +80,7 @@ impl Access for Listing<'_> {
             }
             Err(failure) if path.is_empty() => {
                 let what = format!("cannot list {}", Redacted(&self.base.url));
-                Err(Failure::new(failure.exit, failure.error.context(what)))
+                Err(ExitError::new(failure.exit, failure.error.context(what)))
             }
             Err(failure) => {
                 self.missing.push((path.to_owned(), failure));
@@ -91,7 +91,7 @@ impl Access for Listing<'_> {
 }
 
 impl Listing<'_> {
-    async fn local_page(&mut self, url: Url) -> Result<Page, Failure> {
+    async fn local_page(&mut self, url: Url) -> Result<Page, ExitError> {
         let top = self.base.url.clone();
         let list = move || {
             let listed = local::real_path(&top).and_then(|top| local::list(&url, &top));
@@ -112,7 +112,7 @@ pub(in crate::get) async fn recall(
     shared: &CommandContext,
     request: &Fetch,
     selection: &Selection,
-) -> Option<(Page, Meaning)> {
+) -> Option<(Page, StaleResolution)> {
     let opened = shared.preparer.open(request.clone()).await.ok()?;
     let node_request = Recall {
         request: opened.request.clone(),
@@ -128,7 +128,7 @@ pub(in crate::get) async fn recall(
 pub(in crate::get) async fn inspect(
     shared: &CommandContext,
     request: Fetch,
-) -> Result<Option<Inspection>, Failure> {
+) -> Result<Option<Inspection>, ExitError> {
     let opened = shared.preparer.open(request).await?;
     if opened.request.descriptor().is_some() {
         return Ok(None);
@@ -157,7 +157,7 @@ pub(in crate::get) async fn page(
     shared: &CommandContext,
     request: Fetch,
     cursor: Option<String>,
-) -> Result<Page, Failure> {
+) -> Result<Page, ExitError> {
     page_after(shared, request, cursor, 0).await
 }
 
@@ -167,11 +167,11 @@ pub(in crate::get) async fn page_after(
     request: Fetch,
     cursor: Option<String>,
     pauses: u32,
-) -> Result<Page, Failure> {
+) -> Result<Page, ExitError> {
     if let Some(helper) = helper_of(&request.url) {
         return Ok(helper.list(&request.url).await.map_err(GetError::from)?);
     }
-    let mut retries = Retries::after_pauses(pauses);
+    let mut retries = RetryBudget::after_pauses(pauses);
     loop {
         let opened = shared.preparer.open(request.clone()).await?;
         let mut node_request = ListFolder {
@@ -183,7 +183,7 @@ pub(in crate::get) async fn page_after(
         let listed = Box::pin(shared.finder.lock().await.run(&node_request)).await?;
         let failure = match listed? {
             Ok(page) => return Ok(page),
-            Err(error) => Failure::from(error),
+            Err(error) => ExitError::from(error),
         };
         let verdict = retries.after_failure(shared, (&request.url, &opened), failure, false);
         if let Some(pause) = verdict.await? {

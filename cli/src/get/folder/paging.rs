@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 
 use super::listed_files::{MERGED, folded};
 use super::plan::Plan;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::get::context::CommandContext;
 use crate::interrupt::interrupted;
 
@@ -118,7 +118,7 @@ impl<'a> RemainingPages<'a> {
         shared: &CommandContext,
         plan: &Plan,
         limit: Duration,
-    ) -> Result<Option<Plan>, Failure> {
+    ) -> Result<Option<Plan>, ExitError> {
         if self.has_ended() {
             return Ok(None);
         }

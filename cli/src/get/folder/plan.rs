@@ -7,9 +7,9 @@ use std::sync::OnceLock;
 use anyhow::anyhow;
 use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_content::{Contents, File, PagedListing, Selection, Target, moved, resolve, stamp};
+use dfnode_content::{File, PagedListing, ResolvedFiles, Selection, Target, moved, resolve, stamp};
 use dfnode_node::get::Fetch;
-use dfnode_node::ops::{Entry, Meaning};
+use dfnode_node::ops::{Entry, StaleResolution};
 use dfnode_source::hubs::HubPath;
 use dfnode_source::{Redacted, file_names, is_web};
 use dfnode_tracker::{Selector, TaskId};
@@ -19,7 +19,7 @@ use super::listing::Listing;
 use super::paging::RemainingPages;
 use super::{hub_tree, listed_files};
 use crate::args::{GetArgs, GetOptions};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
 use crate::get::output::default_name;
 use crate::get::output::up_to_date::OutputPaths;
@@ -47,11 +47,11 @@ pub(in crate::get) struct Plan {
     pub(in crate::get) bases: Vec<(Fetch, Option<Snapshot>)>,
     pub(in crate::get) items: BTreeMap<PathBuf, Item>,
     /// What cannot be downloaded, after the index of its base.
-    pub(in crate::get) missing: Vec<(usize, PathBuf, Failure)>,
+    pub(in crate::get) missing: Vec<(usize, PathBuf, ExitError)>,
     /// The indexes of the bases whose listing the source has not confirmed.
     pub(in crate::get) unconfirmed: Vec<usize>,
     /// What those bases mean, if the node has told.
-    meanings: BTreeMap<usize, Meaning>,
+    meanings: BTreeMap<usize, StaleResolution>,
     /// The output and the URL of each folder that its source has just listed completely.
     pub(in crate::get) listed_folders: Vec<(PathBuf, Url)>,
     /// The request with which each folder or model was listed, after the index of its base.
@@ -77,7 +77,7 @@ pub(in crate::get) async fn make<'a>(
     urls: &[Url],
     selection: &'a Selection,
     may_stream: bool,
-) -> Result<(Plan, Option<RemainingPages<'a>>), Failure> {
+) -> Result<(Plan, Option<RemainingPages<'a>>), ExitError> {
     let mut rest = None;
     let mut plan = Plan {
         folder: args.output.clone().unwrap_or_else(|| ".".into()),
@@ -153,19 +153,19 @@ pub(in crate::get) async fn make<'a>(
     Ok((plan, rest))
 }
 
-fn check_is_no_file(folder: &Path) -> Result<(), Failure> {
+fn check_is_no_file(folder: &Path) -> Result<(), ExitError> {
     if folder.exists() && !folder.is_dir() {
         let folder = folder.display();
-        return Err(Failure::usage(format!(
+        return Err(ExitError::usage(format!(
             "{folder} is a file; name a folder with -o"
         )));
     }
     Ok(())
 }
 
-fn no_file(exit: Exit) -> Failure {
+fn no_file(exit: Exit) -> ExitError {
     let what = anyhow!("found no file there; check the URL, and leave out -r if it names a file");
-    Failure::new(exit, what)
+    ExitError::new(exit, what)
 }
 
 /// Names the request's file, whatever its signature or a hub's revision.
@@ -218,7 +218,7 @@ impl Plan {
         rounds: &mut PagedListing<'_>,
         selection: &Selection,
         folder: &Destination,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ExitError> {
         let mut plan = Self {
             folder: self.folder.clone(),
             is_round: true,
@@ -232,7 +232,7 @@ impl Plan {
     }
 
     /// Fails if a file would be replaced with a version that may be older.
-    pub(in crate::get) async fn check_going_back(&self) -> Result<(), Failure> {
+    pub(in crate::get) async fn check_going_back(&self) -> Result<(), ExitError> {
         for (path, item) in &self.items {
             let Some(meaning) = self
                 .meanings
@@ -268,7 +268,7 @@ impl Plan {
 
 /// These methods add the files of one base, before that base is pushed to the plan.
 impl Plan {
-    fn miss(&mut self, path: PathBuf, failure: Failure) {
+    fn miss(&mut self, path: PathBuf, failure: ExitError) {
         self.missing.push((self.bases.len(), path, failure));
     }
 
@@ -279,7 +279,7 @@ impl Plan {
         selection: &Selection,
         rounds: Option<&mut PagedListing<'_>>,
         folder: &Destination,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         check_is_no_file(&folder.path)?;
         let missed = self.missing.len();
         let contents = self
@@ -319,7 +319,7 @@ impl Plan {
         Ok(())
     }
 
-    fn add(&mut self, destination: Destination, entry: Entry) -> Result<(), Failure> {
+    fn add(&mut self, destination: Destination, entry: Entry) -> Result<(), ExitError> {
         let Destination {
             path,
             chosen,
@@ -335,7 +335,7 @@ impl Plan {
                 Redacted(&other.entry.url),
                 path.display(),
             );
-            return Err(Failure::usage(format!(
+            return Err(ExitError::usage(format!(
                 "{other} and {one} would both be saved as {path}; download them with separate commands"
             )));
         }
@@ -358,11 +358,11 @@ impl Plan {
         args: &GetArgs,
         base: &Fetch,
         selection: &Selection,
-    ) -> Result<Snapshot, Failure> {
+    ) -> Result<Snapshot, ExitError> {
         let located = shared.preparer.locate(&base.url).await?;
         let place = HubPath::of(&located).filter(|_| base.url.scheme() == "hf");
-        let place = place.ok_or_else(|| Failure::usage("--hub-cache needs an hf:// URL"))?;
-        let mut place = place.map_err(Failure::usage)?;
+        let place = place.ok_or_else(|| ExitError::usage("--hub-cache needs an hf:// URL"))?;
+        let mut place = place.map_err(ExitError::usage)?;
         let mut selection = selection.clone();
         if !is_folder(args, &base.url) {
             let file = place
@@ -375,9 +375,9 @@ impl Plan {
         let environment = shared.preparer.environment().await?;
         let root = args.output.clone().or_else(|| environment.hub_cache());
         let root =
-            root.ok_or_else(|| Failure::usage("name the hub's cache with HF_HUB_CACHE or -o"))?;
+            root.ok_or_else(|| ExitError::usage("name the hub's cache with HF_HUB_CACHE or -o"))?;
         let mut folder = base.clone();
-        folder.url = place.url_like(&located).map_err(Failure::usage)?;
+        folder.url = place.url_like(&located).map_err(ExitError::usage)?;
         let (missed, everything) = (self.missing.len(), Selection::default());
         let mut contents = self
             .list(
@@ -411,7 +411,7 @@ impl Plan {
             folder.url = place
                 .at(&commit, "")
                 .url_like(&located)
-                .map_err(Failure::usage)?;
+                .map_err(ExitError::usage)?;
             let is_part = all.as_ref().map(Vec::len) != Some(contents.files.len());
             let adds_files = contents.files.iter().any(|it| {
                 let path = format!("{}{}", place.path, it.path);
@@ -430,7 +430,7 @@ impl Plan {
                 let why = anyhow!(
                     "the hub hides its digest; it needs a valid HF_TOKEN of a user who has accepted the repository's terms"
                 );
-                self.miss(path.into(), Failure::new(Exit::SourceRefused, why));
+                self.miss(path.into(), ExitError::new(Exit::SourceRefused, why));
                 continue;
             };
             // Two snapshots may share a blob, but an item has the links of only one.
@@ -439,7 +439,7 @@ impl Plan {
                 .get(&blob.path)
                 .is_some_and(|item| item.base != self.bases.len())
             {
-                return Err(Failure::usage(
+                return Err(ExitError::usage(
                     "with --hub-cache, name each repository once",
                 ));
             }
@@ -466,7 +466,7 @@ impl Plan {
         [selection, wanted]: [&Selection; 2],
         rounds: Option<&mut PagedListing<'_>>,
         output: &Path,
-    ) -> Result<Contents, Failure> {
+    ) -> Result<ResolvedFiles, ExitError> {
         let mut listing = Listing {
             shared,
             base,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dfnode_content::catalogue::notes::Notes;
 use dfnode_daemon::identity;
-use dfnode_daemon::key::{self, Membership};
+use dfnode_daemon::key::{self, KeySource};
 use dfnode_daemon::start::{
     apply_live, is_folder_in_use, is_folder_unusable, make_folder, node_config, parent_config,
     start_options, start_proxy_at,
@@ -28,8 +28,8 @@ use tokio_util::task::TaskTracker;
 
 use super::rendezvous::{self, START_SPREAD};
 use crate::args::EmbeddedArgs;
-use crate::config::{Origin, Settings, fallback_folders};
-use crate::exit::{Exit, Failure};
+use crate::config::{SettingOrigin, Settings, fallback_folders};
+use crate::exit::{Exit, ExitError};
 use crate::signals;
 
 /// How long a node with peers must be idle before it exits, by default.
@@ -69,7 +69,7 @@ pub(crate) struct Embedded {
     /// The fallback folder, if one is used. Its cache is removed on exit: it may be small or in memory, and users do
     /// not expect a cache there.
     fallback: Option<PathBuf>,
-    plan: Box<Plan>,
+    plan: Box<EmbeddedConfig>,
     /// The tasks that write notes for an outage.
     noting: TaskTracker,
     /// When the node started, if it is the one that other hosts' commands join.
@@ -83,22 +83,22 @@ pub(crate) enum EmbeddedError {
     Busy,
     /// The folder's file system is full or lacks locks, links or sockets, or a node on another host uses the folder.
     /// A folder that the user did not choose is also unusable if access to it is denied.
-    Unusable(Failure),
+    Unusable(ExitError),
     /// Any other error.
-    Failed(Failure),
+    Failed(ExitError),
 }
 
-impl From<Failure> for EmbeddedError {
-    fn from(failure: Failure) -> Self {
+impl From<ExitError> for EmbeddedError {
+    fn from(failure: ExitError) -> Self {
         Self::Failed(failure)
     }
 }
 
 /// The settings and membership of the node. They are read once, because the key may come from a pipe.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
+pub(crate) struct EmbeddedConfig {
     pub(crate) settings: Settings,
-    pub(crate) membership: Membership,
+    pub(crate) membership: KeySource,
     /// Why the node runs outside the configured cluster.
     excluded: Option<String>,
     /// The parent cluster, or why the node does without it.
@@ -107,26 +107,26 @@ pub(crate) struct Plan {
     is_renewed: bool,
 }
 
-impl Plan {
+impl EmbeddedConfig {
     /// A user who may not read the host's key downloads alone, unless the command line asks for the cluster.
-    pub(crate) fn new(args: &EmbeddedArgs) -> Result<Self, Failure> {
+    pub(crate) fn new(args: &EmbeddedArgs) -> Result<Self, ExitError> {
         let mut settings = settings(args)?;
         let (membership, excluded) = match key::membership(&settings) {
             Err(failure) if is_denied(&failure) && cluster_flags(args).is_none() => {
                 settings.values.join.clear();
                 settings.values.join_file = None;
                 let why = format!("downloading without peers: {:#}", failure.error);
-                (Membership::Alone, Some(why))
+                (KeySource::Alone, Some(why))
             }
-            Ok(Membership::Alone) if rendezvous::first_slurm_host().is_some() => {
-                (Membership::Alone, Some(ALONE_IN_STEP.to_owned()))
+            Ok(KeySource::Alone) if rendezvous::first_slurm_host().is_some() => {
+                (KeySource::Alone, Some(ALONE_IN_STEP.to_owned()))
             }
             found => (found?, None),
         };
         let values = &mut settings.values;
         if values.join.is_empty()
             && values.join_file.is_none()
-            && !matches!(membership, Membership::Alone)
+            && !matches!(membership, KeySource::Alone)
         {
             values.join.extend(rendezvous::first_slurm_host());
         }
@@ -148,7 +148,7 @@ impl Plan {
 
     /// Whether this is a Kubernetes pod with no cluster of its own, whose user probably counts on the host's node.
     fn is_alone_in_pod(&self) -> bool {
-        matches!(self.membership, Membership::Alone)
+        matches!(self.membership, KeySource::Alone)
             && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
     }
 
@@ -156,7 +156,7 @@ impl Plan {
     pub(crate) fn has_chosen_folder(&self) -> bool {
         matches!(
             self.settings.origin("data"),
-            Origin::Flag(_) | Origin::Variable(_)
+            SettingOrigin::Flag(_) | SettingOrigin::Variable(_)
         )
     }
 }
@@ -165,10 +165,10 @@ impl Embedded {
     /// Starts a node for one download, configured like `dfnode run`. It runs alone if no cluster is configured, and
     /// picks another port if its own is in use.
     pub(in crate::get) async fn start(args: &EmbeddedArgs) -> Result<Self, EmbeddedError> {
-        Self::start_as(&Plan::new(args)?).await
+        Self::start_as(&EmbeddedConfig::new(args)?).await
     }
 
-    async fn start_as(plan: &Plan) -> Result<Self, EmbeddedError> {
+    async fn start_as(plan: &EmbeddedConfig) -> Result<Self, EmbeddedError> {
         let settings = &plan.settings;
         let may_move = settings.values.data.is_none() && !settings.values.join.is_empty();
         // A job's hosts go to other users afterwards, so its cache must not stay in a home folder.
@@ -189,7 +189,7 @@ impl Embedded {
             }
         };
         // With `--data`, a command looks for no node in another folder.
-        let may_share = !matches!(settings.origin("data"), Origin::Flag(_));
+        let may_share = !matches!(settings.origin("data"), SettingOrigin::Flag(_));
         let started = Self::start_in_fallback(plan, Some(&why), may_share).await;
         started.unwrap_or(Err(EmbeddedError::Failed(why)))
     }
@@ -197,16 +197,16 @@ impl Embedded {
     /// Starts the node in a fallback folder. Returns `why` if none works.
     pub(in crate::get) async fn start_elsewhere(
         args: &EmbeddedArgs,
-        why: Failure,
-    ) -> Result<Self, Failure> {
-        let started = Self::start_in_fallback(&Plan::new(args)?, Some(&why), false).await;
+        why: ExitError,
+    ) -> Result<Self, ExitError> {
+        let started = Self::start_in_fallback(&EmbeddedConfig::new(args)?, Some(&why), false).await;
         started.and_then(Result::ok).ok_or(why)
     }
 
     /// Returns `None` if no folder works. With `may_share`, it stops at one in which another command runs a node.
     async fn start_in_fallback(
-        plan: &Plan,
-        why: Option<&Failure>,
+        plan: &EmbeddedConfig,
+        why: Option<&ExitError>,
         may_share: bool,
     ) -> Option<Result<Self, EmbeddedError>> {
         for folder in fallback_folders() {
@@ -226,7 +226,10 @@ impl Embedded {
     }
 
     /// Starts the node in exactly this folder.
-    pub(crate) async fn start_in(data: PathBuf, plan: &Plan) -> Result<Self, EmbeddedError> {
+    pub(crate) async fn start_in(
+        data: PathBuf,
+        plan: &EmbeddedConfig,
+    ) -> Result<Self, EmbeddedError> {
         let mut settings = plan.settings.clone();
         settings.data = data;
         make_folder(&settings.data).map_err(|failure| {
@@ -249,12 +252,12 @@ impl Embedded {
         if !places.is_empty() {
             options.join_patience = START_SPREAD;
         }
-        let threads = Threads::of_node().map_err(Failure::from)?;
+        let threads = Threads::of_node().map_err(ExitError::from)?;
         refuse_folder_of_service(&settings)?;
         let started = threads
             .spawn(Node::start_with(config.clone(), options))
             .await
-            .map_err(Failure::from)?;
+            .map_err(ExitError::from)?;
         match started {
             Ok(node) => {
                 let handle = node.handle();
@@ -278,9 +281,9 @@ impl Embedded {
             }
             Err(error) if is_folder_in_use(&error) => Err(EmbeddedError::Busy),
             Err(error) if is_folder_unusable(&error) => {
-                Err(EmbeddedError::Unusable(Failure::new(Exit::Other, error)))
+                Err(EmbeddedError::Unusable(ExitError::new(Exit::Other, error)))
             }
-            Err(error) => match Failure::new(Exit::Other, error) {
+            Err(error) => match ExitError::new(Exit::Other, error) {
                 failure if is_denied(&failure) && !plan.has_chosen_folder() => {
                     Err(EmbeddedError::Unusable(failure))
                 }
@@ -290,7 +293,7 @@ impl Embedded {
     }
 
     /// Starts a proxy on the node's threads.
-    pub(crate) async fn start_proxy(&self, socket: TcpSocket) -> Result<Proxy, Failure> {
+    pub(crate) async fn start_proxy(&self, socket: TcpSocket) -> Result<Proxy, ExitError> {
         let (plan, node) = (self.plan.clone(), self.handle.clone());
         let start = async move { start_proxy_at(socket, &plan.settings, node) };
         self.threads.spawn(start).await?
@@ -354,7 +357,7 @@ impl Embedded {
     }
 
     /// Returns the plan if the node should start again.
-    async fn end(self) -> Option<Box<Plan>> {
+    async fn end(self) -> Option<Box<EmbeddedConfig>> {
         self.noting.close();
         let _ = timeout(NOTES_TIMEOUT, self.noting.wait()).await;
         self.handle.shutdown();
@@ -403,18 +406,18 @@ pub(in crate::get) const fn cluster_flags(args: &EmbeddedArgs) -> Option<&'stati
     }
 }
 
-fn is_denied(failure: &Failure) -> bool {
+fn is_denied(failure: &ExitError) -> bool {
     has_cause(failure, |kind| kind == io::ErrorKind::PermissionDenied)
 }
 
-fn has_cause(failure: &Failure, is_meant: impl Fn(io::ErrorKind) -> bool) -> bool {
+fn has_cause(failure: &ExitError, is_meant: impl Fn(io::ErrorKind) -> bool) -> bool {
     let causes = failure.error.chain();
     let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
     causes.any(|cause| is_meant(cause.kind()))
 }
 
 /// Resolves the settings as `dfnode run` would, from the same variables and file.
-fn settings(args: &EmbeddedArgs) -> Result<Settings, Failure> {
+fn settings(args: &EmbeddedArgs) -> Result<Settings, ExitError> {
     let mut words: Vec<OsString> = Vec::new();
     let mut push = |flag: &str, value: OsString| words.extend([flag.into(), value]);
     if let Some(data) = &args.data {
@@ -439,5 +442,5 @@ fn refuse_folder_of_service(settings: &Settings) -> Result<(), EmbeddedError> {
     }
     let folder = settings.data.display();
     let why = anyhow::anyhow!("{folder} belongs to the service; run `systemctl start dfnode`");
-    Err(EmbeddedError::Unusable(Failure::new(Exit::Other, why)))
+    Err(EmbeddedError::Unusable(ExitError::new(Exit::Other, why)))
 }

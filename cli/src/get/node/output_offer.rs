@@ -26,24 +26,24 @@ const MIN_OUTPUT_BYTES: u64 = 1024 * 1024;
 /// Finds the node. The offer itself comes afterwards, so that other files need not wait for the hashing.
 struct FindNode(Fetch);
 
-enum Node {
+enum NodeConnection {
     InProcess(Handle, Caller),
     OverSocket(Client),
 }
 
 impl NodeRequest for FindNode {
-    type Reply = Node;
+    type Reply = NodeConnection;
 
     fn request(&self) -> &Fetch {
         &self.0
     }
 
-    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<Node, GetError> {
-        Ok(Node::InProcess(node.clone(), caller))
+    async fn in_process(&self, node: &Handle, caller: Caller) -> Result<NodeConnection, GetError> {
+        Ok(NodeConnection::InProcess(node.clone(), caller))
     }
 
-    async fn over_socket(&self, client: Client) -> Result<Node, ClientError> {
-        Ok(Node::OverSocket(client))
+    async fn over_socket(&self, client: Client) -> Result<NodeConnection, ClientError> {
+        Ok(NodeConnection::OverSocket(client))
     }
 }
 
@@ -96,10 +96,12 @@ async fn offer(
         file: None,
     };
     match node {
-        Node::InProcess(node, caller) => {
+        NodeConnection::InProcess(node, caller) => {
             offer.file = duplicate().map(Arc::new);
             node.call(Principal::Owner(caller), offer).await.ok()
         }
-        Node::OverSocket(mut client) => client.call_with(&offer, Some(&file)).await.ok()?.ok(),
+        NodeConnection::OverSocket(mut client) => {
+            client.call_with(&offer, Some(&file)).await.ok()?.ok()
+        }
     }
 }

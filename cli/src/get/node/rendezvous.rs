@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use dfnode_daemon::settings::Endpoint;
+use dfnode_daemon::settings::JoinAddress;
 use futures::future::join_all;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::config::{DEFAULT_PATH, Origin, Settings};
+use crate::config::{DEFAULT_PATH, SettingOrigin, Settings};
 
 /// How far apart the commands may start.
 pub(in crate::get) const START_SPREAD: Duration = Duration::from_secs(10);
@@ -37,7 +37,8 @@ const NETWORK_FILE_SYSTEMS: [i128; 7] = [
 ///
 /// Slurm's name for a host need not resolve. Then the address that Slurm itself uses replaces it in `settings`.
 pub(in crate::get) async fn places(settings: &mut Settings) -> Vec<SocketAddr> {
-    if matches!(settings.origin("join"), Origin::File(file) if file == Path::new(DEFAULT_PATH)) {
+    if matches!(settings.origin("join"), SettingOrigin::File(file) if file == Path::new(DEFAULT_PATH))
+    {
         return Vec::new();
     }
     let join = &mut settings.values.join;
@@ -53,7 +54,7 @@ pub(in crate::get) async fn places(settings: &mut Settings) -> Vec<SocketAddr> {
     found
 }
 
-async fn resolve(members: &[Endpoint]) -> Vec<SocketAddr> {
+async fn resolve(members: &[JoinAddress]) -> Vec<SocketAddr> {
     let mut lookups = Vec::new();
     for member in members.iter().take(MAX_LOOKUPS) {
         lookups.push(timeout(LOOKUP_TIMEOUT, member.target.resolve()));
@@ -77,14 +78,14 @@ pub(in crate::get) fn is_on_network(folder: &Path) -> bool {
 }
 
 /// The first host of this process's Slurm step, if that has several.
-pub(in crate::get) fn first_slurm_host() -> Option<Endpoint> {
+pub(in crate::get) fn first_slurm_host() -> Option<JoinAddress> {
     first_of_several(&std::env::var("SLURM_STEP_NODELIST").ok()?)?
         .parse()
         .ok()
 }
 
 /// Asks Slurm for the `NodeAddr` of a host.
-async fn slurm_address(host: &Endpoint) -> Option<Endpoint> {
+async fn slurm_address(host: &JoinAddress) -> Option<JoinAddress> {
     let mut scontrol = Command::new("scontrol");
     scontrol.args(["show", "node", &host.to_string()]);
     let running = scontrol.stdin(Stdio::null()).kill_on_drop(true).output();

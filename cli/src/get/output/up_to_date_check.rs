@@ -10,7 +10,7 @@ use dfnode_source::Entry;
 use dfnode_tracker::{TaskId, VersionId};
 
 use super::up_to_date::may_keep;
-use crate::get::session::Attempt;
+use crate::get::session::AttemptFailure;
 
 /// How a file is recognized, so that it is written only if it has changed.
 #[derive(Debug)]
@@ -74,10 +74,10 @@ impl UpToDateCheck {
     }
 
     /// Whether the file holds the version that the node has `found`.
-    pub(in crate::get) fn holds(&mut self, found: VersionId) -> Result<bool, Attempt> {
+    pub(in crate::get) fn holds(&mut self, found: VersionId) -> Result<bool, AttemptFailure> {
         let path = &self.destination.path;
         if self.expected.take_if(|it| *it != found).is_some() {
-            return Err(Attempt::Outdated);
+            return Err(AttemptFailure::Outdated);
         }
         let stamp = Stamp {
             url: self.name,
@@ -91,7 +91,7 @@ impl UpToDateCheck {
         {
             Ok(true)
         } else if std::mem::take(&mut self.is_probing) {
-            Err(Attempt::Differs)
+            Err(AttemptFailure::Differs)
         } else {
             Ok(false)
         }

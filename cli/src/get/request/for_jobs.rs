@@ -8,11 +8,11 @@ use url::Url;
 use super::preparer::{ReadyRequest, RequestPreparer};
 use crate::args::{EmbeddedArgs, GetOptions, JobArgs};
 use crate::client::DaemonClient;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::get::context::{CommandContext, over_file};
 
 /// Returns the request for each URL, with this user's credential.
-pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<ReadyRequest>, Failure> {
+pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<ReadyRequest>, ExitError> {
     super::check_one_store(&job.store, &urls)?;
     let given = GetOptions {
         instance_metadata: job.instance_metadata.then_some(true),

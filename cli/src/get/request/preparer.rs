@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use url::Url;
 
 use crate::config::{Settings, routes};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::value_parsers::helper_of;
 
 /// The status with which the node says that the caller's file has changed.
@@ -66,7 +66,7 @@ impl RequestPreparer {
     }
 
     /// This process's variables, with the routes that an embedded node would have.
-    pub(in crate::get) async fn environment(&self) -> Result<&Environment, Failure> {
+    pub(in crate::get) async fn environment(&self) -> Result<&Environment, ExitError> {
         let make = async || {
             let config = self
                 .config
@@ -82,7 +82,7 @@ impl RequestPreparer {
         self.environment.get_or_try_init(make).await
     }
 
-    async fn login(&self, url: &Url) -> Result<Option<Arc<Login>>, Failure> {
+    async fn login(&self, url: &Url) -> Result<Option<Arc<Login>>, ExitError> {
         let is_own = url.scheme() == FILE_SCHEME || is_share(url);
         if is_web(url) || is_own || check_scheme(url).is_err() {
             return Ok(None);
@@ -93,19 +93,19 @@ impl RequestPreparer {
         }
         let environment = self.environment().await?.clone();
         let login = Login::new(url.scheme(), self.options.clone(), environment);
-        let login = login.map_err(Failure::usage)?.map(Arc::new);
+        let login = login.map_err(ExitError::usage)?.map(Arc::new);
         logins.insert(url.scheme().to_owned(), login.clone());
         Ok(login)
     }
 
     /// Adds the endpoint and the revision to `url`.
-    pub(crate) async fn locate(&self, url: &Url) -> Result<Url, Failure> {
+    pub(crate) async fn locate(&self, url: &Url) -> Result<Url, ExitError> {
         let login = self.login(url).await?;
         Ok(login.map_or_else(|| url.clone(), |login| login.locate(url)))
     }
 
     /// Prepares one attempt at `request`.
-    pub(in crate::get) async fn open(&self, request: Fetch) -> Result<ReadyRequest, Failure> {
+    pub(in crate::get) async fn open(&self, request: Fetch) -> Result<ReadyRequest, ExitError> {
         let mut opened = ReadyRequest {
             login: Box::pin(self.login(&request.url)).await?,
             named: request.url.clone(),
@@ -169,13 +169,13 @@ impl ReadyRequest {
     }
 
     /// Lets the login learn from a failure. Returns whether it would [direct](Self::direct) the request differently.
-    pub(crate) fn adapt_to(&self, failure: &Failure) -> Result<bool, Failure> {
+    pub(crate) fn adapt_to(&self, failure: &ExitError) -> Result<bool, ExitError> {
         let Some(login) = &self.login else {
             return Ok(false);
         };
         login
             .adapt_to(&format!("{:#}", failure.error))
-            .map_err(Failure::usage)?;
+            .map_err(ExitError::usage)?;
         Ok(login.locate(&self.named) != self.request.url
             || login.needed_roots().is_some() != self.has_roots)
     }
@@ -200,7 +200,7 @@ impl ReadyRequest {
     }
 
     /// Whether a hub's branch may have moved after the hub named the file's digest.
-    pub(in crate::get) fn has_moved(&self, failure: &Failure) -> bool {
+    pub(in crate::get) fn has_moved(&self, failure: &ExitError) -> bool {
         let is_mismatch = matches!(
             failure.error.downcast_ref(),
             Some(GetError::DigestMismatch { .. } | GetError::Changed)
@@ -212,9 +212,9 @@ impl ReadyRequest {
     /// been corrected. If the attempt `has_progressed`, the node's own credential may have expired.
     pub(in crate::get) async fn may_retry(
         &self,
-        failure: &Failure,
+        failure: &ExitError,
         has_progressed: bool,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, ExitError> {
         let (error, refused) = (failure.error.downcast_ref(), Instant::now());
         Ok(match (error, &self.login) {
             (Some(GetError::SourceRefused { status: GONE }), None) => {
@@ -242,10 +242,10 @@ impl ReadyRequest {
     /// Adds to a failure the source's `reason`, and what the user can do about it. `hub` answers [`Self::hub_question`].
     pub(crate) async fn explain(
         &self,
-        failure: Failure,
+        failure: ExitError,
         reason: Option<String>,
         hub: Option<HubReply>,
-    ) -> Failure {
+    ) -> ExitError {
         let said = reason.as_deref().map_or_default(quoted);
         let (url, error) = (&self.request.url, &failure.error);
         let upstream = hub_advice(url, self.auth.is_some(), hub);
@@ -276,7 +276,7 @@ impl ReadyRequest {
                 GetError::SourceFailed { what }.into()
             }
             (Some(GetError::SourceRefused { .. }), None) if url.scheme() == FILE_SCHEME => {
-                return Failure::from(GetError::Changed);
+                return ExitError::from(GetError::Changed);
             }
             (Some(GetError::NoSource), _) if is_share(url) => anyhow!(
                 "no host gives all of this share: it has ended or was blocked, its hosts are down or cannot send it, or its file was changed; see `dfnode jobs`"
@@ -294,7 +294,7 @@ impl ReadyRequest {
             }
             _ => return failure,
         };
-        Failure::new(failure.exit, explained)
+        ExitError::new(failure.exit, explained)
     }
 }
 
@@ -358,12 +358,12 @@ fn not_found_advice(url: &Url) -> String {
     format!("check {what}{asked}{hint}")
 }
 
-fn no_credential(what: String) -> Failure {
-    Failure::new(Exit::SourceRefused, anyhow!(what))
+fn no_credential(what: String) -> ExitError {
+    ExitError::new(Exit::SourceRefused, anyhow!(what))
 }
 
 /// The failure for a `file://` URL that cannot be read.
-pub(in crate::get) fn unreadable(error: io::Error, url: &Url) -> Failure {
+pub(in crate::get) fn unreadable(error: io::Error, url: &Url) -> ExitError {
     let exits = [
         (io::ErrorKind::NotFound, Exit::NotFound),
         (io::ErrorKind::PermissionDenied, Exit::SourceRefused),
@@ -371,7 +371,7 @@ pub(in crate::get) fn unreadable(error: io::Error, url: &Url) -> Failure {
     ];
     let exit = exits.into_iter().find(|(kind, _)| *kind == error.kind());
     let exit = exit.map_or(Exit::SourceFailed, |(_, exit)| exit);
-    Failure::new(exit, anyhow!(error).context(format!("cannot read {url}")))
+    ExitError::new(exit, anyhow!(error).context(format!("cannot read {url}")))
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use dfnode_content::Selection;
 use dfnode_node::get::{CacheFile, GetSummary, SourcePolicy};
 use dfnode_source::hubs::{HubPath, is_hash};
 
-use super::{Attempt, Session};
+use super::{AttemptFailure, Session};
 use crate::checksum::Checksum;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::folder::{listed_files, listing};
 use crate::get::output::{Output, is_stdout};
 use crate::interrupt::interrupted;
@@ -21,7 +21,7 @@ impl Session<'_> {
     pub(super) async fn check_listed_length(
         &mut self,
         summary: &GetSummary,
-    ) -> Result<Option<String>, Attempt> {
+    ) -> Result<Option<String>, AttemptFailure> {
         let entry = self.keep.as_ref().and_then(|keep| keep.entry.clone());
         let Some(entry) = entry.filter(|entry| entry.length != Some(summary.bytes)) else {
             return Ok(None);
@@ -36,19 +36,22 @@ impl Session<'_> {
                 Ok(())
             })
             .await?;
-            return Err(Attempt::Outdated);
+            return Err(AttemptFailure::Outdated);
         }
         let checking =
             listed_files::check_change(self.shared, self.request.clone(), &entry, summary);
         let checked = self.stop.run_until_cancelled(checking).await;
         checked
             .unwrap_or_else(|| Err(interrupted()))
-            .map_err(Attempt::Failed)
+            .map_err(AttemptFailure::Failed)
     }
 
     /// Says what the branch of a single file has meant during an outage. Fails if that would replace a differing file,
     /// and a later commit was passed over.
-    pub(super) async fn check_going_back(&mut self, summary: &GetSummary) -> Result<(), Attempt> {
+    pub(super) async fn check_going_back(
+        &mut self,
+        summary: &GetSummary,
+    ) -> Result<(), AttemptFailure> {
         let url = &self.request.url;
         if !summary.is_unconfirmed()
             || url.scheme() != "hf"
@@ -70,7 +73,7 @@ impl Session<'_> {
             && self.request.range.is_none()
             && listed_files::differs(&path, entry).await
         {
-            return Err(Attempt::Failed(listed_files::not_overwritten(
+            return Err(AttemptFailure::Failed(listed_files::not_overwritten(
                 &path, &meaning,
             )));
         }
@@ -79,7 +82,7 @@ impl Session<'_> {
 
     /// Whether the user's digest has rejected a cached version, which the source may have replaced since. A stream
     /// that has begun cannot take another version.
-    pub(super) fn may_be_outdated(&self, failure: &Failure) -> bool {
+    pub(super) fn may_be_outdated(&self, failure: &ExitError) -> bool {
         matches!(failure.exit, Exit::DigestMismatch)
             && self.checksum.is_some()
             && !self.output.as_ref().is_some_and(Output::has_streamed)
@@ -100,7 +103,7 @@ impl Session<'_> {
         &mut self,
         file: Option<CacheFile>,
         length: u64,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let Some(checksum) = self.own_checksum().cloned() else {
             return Ok(());
         };
@@ -110,10 +113,10 @@ impl Session<'_> {
     }
 
     /// Rejects a range that starts past the end of the file.
-    pub(super) fn check_range(&self, length: Option<u64>) -> Result<(), Failure> {
+    pub(super) fn check_range(&self, length: Option<u64>) -> Result<(), ExitError> {
         match (self.request.range, length) {
             (Some((first, _)), Some(length)) if first >= length && first > 0 => {
-                Err(Failure::usage(format!(
+                Err(ExitError::usage(format!(
                     "the file ends before the range begins: it has {length} bytes"
                 )))
             }

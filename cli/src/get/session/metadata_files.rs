@@ -12,20 +12,20 @@ use url::Url;
 
 use super::{Session, interrupted, next_event};
 use crate::checksum::Checksum;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::checksums::file::{MAX_SUMS_BYTES, find};
 use crate::get::checksums::location::{self, ChecksumLocation};
 use crate::get::node::DownloadError;
 use crate::get::output::PipeReader;
 use crate::get::output::default_name::unescape;
-use crate::get::retry::Retries;
+use crate::get::retry::RetryBudget;
 
 impl Session<'_> {
     /// Looks up the expected digest in the checksum file.
     pub(super) async fn find_digest(
         &mut self,
         sums: ChecksumLocation,
-    ) -> Result<Checksum, Failure> {
+    ) -> Result<Checksum, ExitError> {
         let (url, path) = match sums {
             ChecksumLocation::Local(path) => return self.local_digest(&path).await,
             ChecksumLocation::Remote(url) => return self.remote_digest(&url).await,
@@ -46,7 +46,7 @@ impl Session<'_> {
         }
     }
 
-    async fn local_digest(&self, path: &Path) -> Result<Checksum, Failure> {
+    async fn local_digest(&self, path: &Path) -> Result<Checksum, ExitError> {
         let owned = path.to_owned();
         // The file may be a pipe that blocks.
         let reading = spawn_blocking(move || location::read(&owned));
@@ -55,20 +55,20 @@ impl Session<'_> {
             .run_until_cancelled(reading)
             .await
             .ok_or_else(interrupted)??;
-        let text = read.map_err(|error| Failure::new(Exit::Usage, error))?;
+        let text = read.map_err(|error| ExitError::new(Exit::Usage, error))?;
         look_up(&text, &path.to_string_lossy(), &self.request.url)
     }
 
-    async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, Failure> {
+    async fn remote_digest(&mut self, sums: &Url) -> Result<Checksum, ExitError> {
         let mut request = self.remaining_request()?.with_url(sums.clone());
         // An earlier checksum would reject a good file that has just been released.
         if request.source != SourcePolicy::Never {
             request.max_age = request.max_age.or(Some(Duration::ZERO));
         }
         let read = self.read_small(request, MAX_SUMS_BYTES).await;
-        let text = read.map_err(|Failure { exit, error }| {
+        let text = read.map_err(|ExitError { exit, error }| {
             let what = format!("cannot download the checksum file {}", sums.path());
-            Failure::new(exit, error.context(what))
+            ExitError::new(exit, error.context(what))
         })?;
         look_up(&text, &unescape(sums.path()), &self.request.url)
     }
@@ -78,13 +78,13 @@ impl Session<'_> {
         &mut self,
         mut request: Fetch,
         limit: u64,
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<Vec<u8>, ExitError> {
         request.pipe = true;
         // The file may never end.
         request.range = Some((0, Some(limit)));
         let mut opened = self.open(request.clone()).await?;
         let mut download = self.unless_stopped_begin(&opened.request).await?;
-        let (mut file, mut piped, mut retries) = (None, None, Retries::default());
+        let (mut file, mut piped, mut retries) = (None, None, RetryBudget::default());
         let stop = self.stop.clone();
         let bytes = loop {
             let event = tokio::select! {
@@ -136,9 +136,9 @@ impl Session<'_> {
 }
 
 /// Finds the digest of the file at `url` in `text`, the checksum file named `sums`.
-fn look_up(text: &[u8], sums: &str, url: &Url) -> Result<Checksum, Failure> {
+fn look_up(text: &[u8], sums: &str, url: &Url) -> Result<Checksum, ExitError> {
     find(text, sums, &unescape(url.path())).map_err(|error| {
         let error = anyhow!(error).context("cannot use the checksum file");
-        Failure::new(Exit::Other, error)
+        ExitError::new(Exit::Other, error)
     })
 }

@@ -2,13 +2,16 @@
 
 use dfnode_node::get::GetProgress;
 
-use super::{Attempt, Session};
-use crate::exit::{Exit, Failure};
+use super::{AttemptFailure, Session};
+use crate::exit::{Exit, ExitError};
 use crate::get::packs::slice::PackSlice;
 
 impl Session<'_> {
     /// Returns `None` if the file must be downloaded after all, which also reports a fault of the output.
-    pub(super) async fn write_slice(&mut self, slice: PackSlice) -> Option<Result<Exit, Failure>> {
+    pub(super) async fn write_slice(
+        &mut self,
+        slice: PackSlice,
+    ) -> Option<Result<Exit, ExitError>> {
         let (keep, output) = (self.keep.as_mut()?, self.output.as_mut()?);
         if !output.is_file() || keep.holds(keep.expected?).ok()? {
             return None;
@@ -16,7 +19,7 @@ impl Session<'_> {
         output.stamp = keep.stamp_to_put();
         match self.copy(slice).await {
             Ok(()) => Some(Ok(Exit::Ok)),
-            Err(Attempt::Failed(failure)) if self.output.is_none() => Some(Err(failure)),
+            Err(AttemptFailure::Failed(failure)) if self.output.is_none() => Some(Err(failure)),
             Err(_) => {
                 self.output.as_mut()?.take_all();
                 None
@@ -24,7 +27,7 @@ impl Session<'_> {
         }
     }
 
-    async fn copy(&mut self, slice: PackSlice) -> Result<(), Attempt> {
+    async fn copy(&mut self, slice: PackSlice) -> Result<(), AttemptFailure> {
         let PackSlice {
             pack,
             offset,

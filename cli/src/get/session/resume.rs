@@ -3,7 +3,7 @@
 use dfnode_node::get::Fetch;
 
 use super::Session;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::node::output_offer;
 use crate::get::output::Output;
 
@@ -28,7 +28,7 @@ impl Session<'_> {
     }
 
     /// Has the node verify such a draft before an attempt at `request`. One that it does not take is removed.
-    pub(super) async fn prepare_resuming(&mut self, request: &Fetch) -> Result<(), Failure> {
+    pub(super) async fn prepare_resuming(&mut self, request: &Fetch) -> Result<(), ExitError> {
         if request.range.is_some() {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use dfnode_source::hubs::HubPath;
 use tokio::time::{sleep, timeout};
 
 use super::{GRACE, Session, unwritable};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::folder::listing;
 use crate::get::folder::plan::lasting_name;
 use crate::get::node::output_offer;
@@ -41,7 +41,7 @@ impl Session<'_> {
     pub(in crate::get) async fn run_alone(
         &mut self,
         destination: &Destination,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<Exit, ExitError> {
         let held = hold(destination).map_err(unwritable)?;
         let output = self.open_output(&destination.path, held)?;
         if let Some(sums) = self.sums.take() {
@@ -79,7 +79,7 @@ impl Session<'_> {
     pub(in crate::get) async fn run_locked(
         &mut self,
         destination: &Destination,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<Exit, ExitError> {
         let held = hold(destination).map_err(unwritable)?;
         let output = self.open_output(&destination.path, held)?;
         if !output.is_file() {
@@ -115,7 +115,7 @@ impl Session<'_> {
         &mut self,
         wanted: &mut ExpectedContent,
         destination: &Destination,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, ExitError> {
         if !self
             .unless_stopped(wanted.is_at(destination, false))
             .await?
@@ -173,7 +173,7 @@ impl Session<'_> {
         wanted: &mut ExpectedContent,
         destination: &Destination,
         length: Option<u64>,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<Exit, ExitError> {
         let mut handed = None;
         if output.needs_lock(length) {
             let mut waiter = Waiter::new(output.path());
@@ -203,7 +203,7 @@ impl Session<'_> {
     /// A disk that holds the result may be full for a while: with drafts beside old files, or with a killed writer's draft
     /// that the node still reads. A file of a folder is then tried again alone. Only in the last try may its old version
     /// give way before the new one is complete.
-    async fn run_with_room(&mut self, output: Output) -> Result<Exit, Failure> {
+    async fn run_with_room(&mut self, output: Output) -> Result<Exit, ExitError> {
         let shared = self.shared;
         let together = self.unless_stopped(shared.disk.read()).await?;
         let mut outcome = Box::pin(self.run_into(output)).await;
@@ -232,7 +232,7 @@ impl Session<'_> {
     pub(in crate::get) async fn wait_for<T>(
         &self,
         mut ask: impl FnMut() -> LockOutcome<T>,
-    ) -> Result<Option<T>, Failure> {
+    ) -> Result<Option<T>, ExitError> {
         let ([mut period, longest], began) = (LOCK_PERIODS, Clock::now());
         let output = || self.report.output.replace(char::is_control, "?");
         let mut has_waited = false;
@@ -261,7 +261,7 @@ impl Session<'_> {
     pub(in crate::get) async fn unless_stopped<T>(
         &self,
         work: impl Future<Output = T>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, ExitError> {
         let done = self.stop.run_until_cancelled(work).await;
         done.ok_or_else(interrupted)
     }

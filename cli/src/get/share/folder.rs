@@ -18,7 +18,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::{sleep, timeout};
 
 use crate::args::{GetArgs, GetOptions};
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::{CommandContext, options};
 use crate::get::file::{ignore_broken_pipe, print_report};
 use crate::get::folder::dry_run::print_files;
@@ -38,7 +38,7 @@ const MAX_PIPED_FILE_BYTES: u64 = 64 * 1024 * 1024;
 const LOCK_PERIOD: Duration = Duration::from_millis(50);
 
 /// The download of one version.
-struct Version<'a> {
+struct VersionDownload<'a> {
     shared: &'a CommandContext,
     args: &'a GetArgs,
     template: Fetch,
@@ -55,10 +55,10 @@ pub(super) async fn download(
     address: Address,
     inside: &Path,
     previous: Option<Address>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let (options, path, url) = (options(args)?, destination.path.clone(), address.url());
     if args.range.is_some() || args.checksum().is_some() || args.digest_from.is_some() {
-        return Err(Failure::usage(
+        return Err(ExitError::usage(
             "this share is a folder, so neither it nor its files take a range or a digest",
         ));
     }
@@ -74,7 +74,7 @@ pub(super) async fn download(
     );
     let (mut report, mut counts) = (Report::new(&url, &path), None);
     let template = request::template(args, &options)?;
-    let version = Version {
+    let version = VersionDownload {
         shared: &shared,
         args,
         template,
@@ -110,8 +110,8 @@ pub(super) async fn download(
 
 async fn limited<T>(
     options: &GetOptions,
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+    work: impl Future<Output = Result<T, ExitError>>,
+) -> Result<T, ExitError> {
     let limit = options.timeout.map_or(Duration::MAX, |span| span.0);
     timeout(limit, work).await.map_err(|_| GetError::Timeout)?
 }
@@ -121,7 +121,7 @@ pub(super) async fn read_list(
     shared: &CommandContext,
     request: Fetch,
     address: Address,
-) -> Result<List, Failure> {
+) -> Result<List, ExitError> {
     let mut session = Session::new(shared, request.clone(), Path::new(""), Progress::default());
     let bytes = session.read_small(request, MAX_LIST_BYTES).await?;
     let list = if bytes.len() as u64 > MAX_LIST_BYTES {
@@ -130,23 +130,23 @@ pub(super) async fn read_list(
         List::parse(&bytes)
     } else {
         let what = anyhow!("the folder's list does not match its address");
-        return Err(Failure::new(Exit::DigestMismatch, what));
+        return Err(ExitError::new(Exit::DigestMismatch, what));
     };
     Ok(list.map_err(|why| anyhow!("cannot use the shared folder: {why}"))?)
 }
 
-impl Version<'_> {
+impl VersionDownload<'_> {
     /// Returns the number of files, and how many of them were there already. A dry run has none.
     async fn run(
         mut self,
         destination: &Destination,
         previous: Option<Address>,
-    ) -> Result<Option<(usize, usize)>, Failure> {
+    ) -> Result<Option<(usize, usize)>, ExitError> {
         let (path, request) = (&destination.path, self.request(self.address, previous));
         let list = read_list(self.shared, request, self.address).await?;
         let list = match list.inside(self.inside) {
             Ok(InnerPath::Folder(_)) if is_stdout(path) => {
-                return Err(Failure::usage(
+                return Err(ExitError::usage(
                     "this is a shared folder, so its output must be a folder",
                 ));
             }
@@ -161,7 +161,7 @@ impl Version<'_> {
                     .await;
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(Failure::new(Exit::NotFound, error));
+                return Err(ExitError::new(Exit::NotFound, error));
             }
             Err(error) => return Err(error.into()),
         };
@@ -244,7 +244,7 @@ impl Version<'_> {
         list: &List,
         missing: &[&File],
         bases: &[Option<[u8; 32]>],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         // A download gives a pack's files, or one other file.
         let mut downloads = BTreeMap::<_, Vec<_>>::new();
         for file in missing {
@@ -288,7 +288,7 @@ async fn write(
     target: &OutputFolder,
     list: &List,
     files: &[&File],
-) -> Result<(Report, usize), Failure> {
+) -> Result<(Report, usize), ExitError> {
     match files {
         [file] if !file.is_packed() => {
             session
@@ -331,14 +331,14 @@ fn warn_of_kept(output: &Path, kept: &[PathBuf]) {
     }));
 }
 
-fn unwritable(error: io::Error) -> Failure {
+fn unwritable(error: io::Error) -> ExitError {
     let is_usage = error.kind() == io::ErrorKind::InvalidInput;
     let exit = if is_usage {
         Exit::Usage
     } else {
         exit_of(error.kind())
     };
-    Failure::new(exit, error)
+    ExitError::new(exit, error)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use url::{Position, Url};
 
 use super::{cached_list, daemon, find};
 use crate::args::GetArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// How long the list of another owner's folder may delay a download.
 const LIST_TIMEOUT: Duration = Duration::from_mins(2);
@@ -41,7 +41,7 @@ impl SharePath {
 }
 
 /// The ways to read `url`, the longest name first. There is at least one, and only one if `//` ends the name.
-pub(super) fn readings(url: &Url) -> Result<Vec<SharePath>, Failure> {
+pub(super) fn readings(url: &Url) -> Result<Vec<SharePath>, ExitError> {
     let (text, query) = (&url[..Position::AfterPath], &url[Position::AfterPath..]);
     let start = url[..Position::BeforePath].len();
     if let Some((front, rest)) = url.path().split_once("//")
@@ -61,7 +61,7 @@ pub(super) fn readings(url: &Url) -> Result<Vec<SharePath>, Failure> {
         }
     }
     match fault {
-        Some(why) if all.is_empty() => Err(Failure::usage(why)),
+        Some(why) if all.is_empty() => Err(ExitError::usage(why)),
         Some(_) | None => Ok(all),
     }
 }
@@ -95,7 +95,7 @@ pub(super) async fn check_unambiguous(
     readings: &[SharePath],
     chosen: &SharePath,
     owner: Option<&ShareOwner>,
-) -> Result<(), Failure> {
+) -> Result<(), ExitError> {
     let (Some(owner), Some(at)) = (owner, readings.iter().position(|it| it == chosen)) else {
         return Ok(());
     };
@@ -131,7 +131,7 @@ pub(super) async fn check_unambiguous(
         let steer = Box::pin(daemon(args)).await?;
         let listing = Box::pin(cached_list(steer.data_dir.folder(), address));
         let Ok(Some(list)) = timeout(LIST_TIMEOUT, listing).await else {
-            return Err(Failure::new(
+            return Err(ExitError::new(
                 Exit::NoSource,
                 anyhow!(
                     "this URL may also be a path in a shared folder whose list cannot be read; {advice}"
@@ -142,7 +142,7 @@ pub(super) async fn check_unambiguous(
             .inside(&reading.inside)
             .is_err_and(|it| it.kind() == ErrorKind::NotFound)
         {
-            return Err(Failure::usage(format!(
+            return Err(ExitError::usage(format!(
                 "this URL has two meanings; {advice}"
             )));
         }

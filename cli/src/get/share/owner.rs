@@ -11,7 +11,7 @@ use dfnode_content::share::open_file;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::print;
 
 const MAX_FILE_BYTES: u64 = 64 * 1024;
@@ -31,13 +31,13 @@ struct SavedOwner {
 
 impl FirstOwner {
     /// Reads what an earlier watcher of `url` has saved for `output`.
-    pub(super) fn load(url: &Url, output: &Path) -> Result<Self, Failure> {
+    pub(super) fn load(url: &Url, output: &Path) -> Result<Self, ExitError> {
         let mut name = OsString::from(".");
         name.push(output.file_name().unwrap_or_default());
         name.push(".dfnode-owner");
         let file = output.with_file_name(name);
         let saved = read(&file).map_err(|error| {
-            Failure::usage(format!(
+            ExitError::usage(format!(
                 "cannot read from {} who owned {url}: {error}; delete that file to accept the present owner",
                 file.display()
             ))

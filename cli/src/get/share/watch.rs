@@ -15,7 +15,7 @@ use super::named::{SharePath, check_unambiguous, choose};
 use super::owner::FirstOwner;
 use super::{download, find};
 use crate::args::GetArgs;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::get::context::options;
 use crate::interrupt::interrupted;
 use crate::{print, signals};
@@ -42,7 +42,7 @@ pub(super) async fn run(
     url: &Url,
     readings: &[SharePath],
     output: &Path,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let is_guarded = args.share.exec.is_some() && !args.share.any_owner;
     let mut watcher = Watcher {
         args,
@@ -97,7 +97,7 @@ pub(super) async fn run(
 
 impl Watcher<'_> {
     /// Brings the first of `versions` to the output, unless it is there or has another owner.
-    async fn take(&mut self, versions: &[ShareVersion]) -> Result<(), Failure> {
+    async fn take(&mut self, versions: &[ShareVersion]) -> Result<(), ExitError> {
         let Some(ShareVersion { address, owner, .. }) = versions.first() else {
             return Ok(());
         };

@@ -13,7 +13,7 @@ use dfnode_content::share::open_file;
 use ring::digest::{Context, SHA256};
 use tar::EntryType;
 
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 
 /// The limit on the files and links of an archive. Each file needs a descriptor.
 const MAX_ENTRIES: usize = 4000;
@@ -26,7 +26,7 @@ pub(super) const SOURCES: &str =
 
 /// A copy of one file.
 #[derive(Debug)]
-pub(super) struct Blob {
+pub(super) struct SpooledFile {
     file: File,
     pub(super) length: u64,
     /// `sha256:HEX`.
@@ -50,17 +50,17 @@ pub(super) struct Files {
 
 #[derive(Debug)]
 enum Entry {
-    File(Rc<Blob>),
+    File(Rc<SpooledFile>),
     /// Older docker archives link to a layer that they have twice.
     Link(PathBuf),
 }
 
 /// The failure for input that is no whole image.
-pub(super) fn bad(what: impl std::fmt::Display) -> Failure {
-    Failure::usage(format!("nothing was shared, because {what}"))
+pub(super) fn bad(what: impl std::fmt::Display) -> ExitError {
+    ExitError::usage(format!("nothing was shared, because {what}"))
 }
 
-fn damaged(error: &io::Error) -> Failure {
+fn damaged(error: &io::Error) -> ExitError {
     let error = error.to_string();
     bad(format!(
         "the archive is cut off or damaged ({:.80}); save the image again",
@@ -73,7 +73,7 @@ fn quoted(path: &Path) -> String {
     format!("{:?}", path.to_string_lossy())
 }
 
-fn leaves(path: &Path) -> Failure {
+fn leaves(path: &Path) -> ExitError {
     bad(format!(
         "the path {} leads out of the image's archive or folder",
         quoted(path)
@@ -83,8 +83,8 @@ fn leaves(path: &Path) -> Failure {
 /// Passes each chunk of `from` to `take`. Returns the digest and the length of all.
 fn hash(
     mut from: impl Read,
-    mut take: impl FnMut(&[u8]) -> Result<(), Failure>,
-) -> Result<(String, u64), Failure> {
+    mut take: impl FnMut(&[u8]) -> Result<(), ExitError>,
+) -> Result<(String, u64), ExitError> {
     let (mut hasher, mut length) = (Context::new(&SHA256), 0);
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
@@ -103,7 +103,7 @@ fn hash(
 /// The plain bytes of a stream.
 fn decompress<'a>(
     mut from: impl Read + 'a,
-) -> Result<(Compression, Box<dyn BufRead + 'a>), Failure> {
+) -> Result<(Compression, Box<dyn BufRead + 'a>), ExitError> {
     let mut magic = Vec::new();
     let first = from.by_ref().take(6).read_to_end(&mut magic);
     first.map_err(|error| damaged(&error))?;
@@ -128,9 +128,9 @@ fn decompress<'a>(
     Ok((compression, Box::new(buffered)))
 }
 
-impl Blob {
+impl SpooledFile {
     /// Copies all of `from`.
-    pub(super) fn of(from: impl Read) -> Result<Rc<Self>, Failure> {
+    pub(super) fn of(from: impl Read) -> Result<Rc<Self>, ExitError> {
         let named = std::env::var_os("TMPDIR").filter(|it| !it.is_empty());
         let mut folder = named
             .clone()
@@ -147,7 +147,7 @@ impl Blob {
                 folder.display()
             );
             let exit = if is_full { Exit::NoSpace } else { Exit::Other };
-            Failure::new(exit, anyhow!(what))
+            ExitError::new(exit, anyhow!(what))
         };
         let mut file = made.map_err(unwritable)?;
         let (digest, length) = hash(from, |chunk| file.write_all(chunk).map_err(unwritable))?;
@@ -166,7 +166,7 @@ impl Blob {
     }
 
     /// How it is compressed, and the digest of its plain bytes.
-    pub(super) fn plain_digest(&self) -> Result<(Compression, String), Failure> {
+    pub(super) fn plain_digest(&self) -> Result<(Compression, String), ExitError> {
         Ok(match decompress(self.open()?)? {
             (Compression::None, _) => (Compression::None, self.digest.clone()),
             (compression, plain) => (compression, hash(plain, |_| Ok(()))?.0),
@@ -175,7 +175,7 @@ impl Blob {
 }
 
 /// `path` without `.` and `..`, unless it leaves its folder.
-fn inside(path: &Path) -> Result<PathBuf, Failure> {
+fn inside(path: &Path) -> Result<PathBuf, ExitError> {
     let mut plain = PathBuf::new();
     for part in path.components() {
         match part {
@@ -192,7 +192,7 @@ fn inside(path: &Path) -> Result<PathBuf, Failure> {
 
 impl Files {
     /// Opens a folder, or reads an archive. `-` is the standard input.
-    pub(super) fn open(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn open(path: &Path) -> Result<Self, ExitError> {
         let unreadable = |error| bad(format!("{} cannot be read: {error}", path.display()));
         if path == Path::new("-") {
             if io::stdin().is_terminal() {
@@ -209,7 +209,7 @@ impl Files {
         }
     }
 
-    pub(super) fn of_archive(from: impl Read) -> Result<Self, Failure> {
+    pub(super) fn of_archive(from: impl Read) -> Result<Self, ExitError> {
         let (_, mut plain) = decompress(from)?;
         if plain.fill_buf().map_err(|it| damaged(&it))?.is_empty() {
             return Err(bad(
@@ -234,12 +234,12 @@ impl Files {
         Ok(files)
     }
 
-    fn add(&mut self, mut entry: tar::Entry<'_, impl Read>) -> Result<(), Failure> {
+    fn add(&mut self, mut entry: tar::Entry<'_, impl Read>) -> Result<(), ExitError> {
         let path = inside(&entry.path()?)?;
         let target = entry.link_name()?.unwrap_or_default().into_owned();
         let kind = entry.header().entry_type();
         let found = if kind.is_file() || kind.is_contiguous() || kind.is_gnu_sparse() {
-            let blob = Blob::of(&mut entry)?;
+            let blob = SpooledFile::of(&mut entry)?;
             if blob.length < entry.size() {
                 return Err(damaged(&ErrorKind::UnexpectedEof.into()));
             }
@@ -256,7 +256,7 @@ impl Files {
     }
 
     /// The file at a path that the image's own documents name, if there is one.
-    pub(super) fn get(&mut self, path: &str) -> Result<Option<Rc<Blob>>, Failure> {
+    pub(super) fn get(&mut self, path: &str) -> Result<Option<Rc<SpooledFile>>, ExitError> {
         let mut path = inside(Path::new(path))?;
         for _ in 0..MAX_LINKS {
             match self.entries.get(&path) {
@@ -269,7 +269,7 @@ impl Files {
     }
 
     /// Takes a file of the folder. Its copy cannot change between the check and the share.
-    fn copy(&mut self, path: PathBuf) -> Result<Option<Rc<Blob>>, Failure> {
+    fn copy(&mut self, path: PathBuf) -> Result<Option<Rc<SpooledFile>>, ExitError> {
         let Some(folder) = &self.folder else {
             return Ok(None);
         };
@@ -285,7 +285,7 @@ impl Files {
                 quoted(&path)
             )));
         }
-        let blob = Blob::of(open_file(&real, false).map_err(bad)?)?;
+        let blob = SpooledFile::of(open_file(&real, false).map_err(bad)?)?;
         self.entries.insert(path, Entry::File(Rc::clone(&blob)));
         Ok(Some(blob))
     }

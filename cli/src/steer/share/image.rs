@@ -15,19 +15,19 @@ use dfnode_source::share::{Address, Name, Target};
 use dfnode_view::counted;
 
 use super::ENDED;
-use super::archive::{Blob, Files, bad};
+use super::archive::{Files, SpooledFile, bad};
 use super::import::Image;
 use super::sharer::{ShareUploader, part_of};
 use crate::args::ShareArgs;
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::list::view::size;
 use crate::print;
 use crate::steer::format::time;
 use crate::steer::progress;
 
 /// `name` is that of the image's share.
-pub(super) async fn share(args: &ShareArgs, name: &Name) -> Result<Exit, Failure> {
+pub(super) async fn share(args: &ShareArgs, name: &Name) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(&args.common).await?;
     steer.check_trust()?;
     let asked = args.ttl.as_ref().map(|it| it.0);
@@ -88,8 +88,8 @@ fn join<'a>(platforms: impl IntoIterator<Item = &'a String>) -> String {
 async fn offer(
     steer: &DaemonClient,
     args: &ShareArgs,
-    files: &BTreeMap<String, Rc<Blob>>,
-) -> Result<Vec<SharedPart>, Failure> {
+    files: &BTreeMap<String, Rc<SpooledFile>>,
+) -> Result<Vec<SharedPart>, ExitError> {
     let bytes = files.values().map(|it| it.length).sum();
     // Without a name, no earlier version makes room.
     let sharer = ShareUploader::new(steer, None, None, bytes);
@@ -102,7 +102,7 @@ async fn offer(
         parts.insert(path.clone(), part_of(&offered));
     }
     let list = List::of_whole_files(&parts).map_err(bad)?;
-    let file = Blob::of(&list.encode()[..])?.open()?;
+    let file = SpooledFile::of(&list.encode()[..])?.open()?;
     let address = Address {
         is_folder: true,
         ..sharer.offer(&file, true, &args.path).await?.address
@@ -119,11 +119,11 @@ async fn report(
     args: &ShareArgs,
     id: u32,
     platforms: &str,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let view = async || {
         let id = Some(id);
         let found = steer.call(ListShares { share: None, id }).await?.pop();
-        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!(ENDED)))
+        found.ok_or_else(|| ExitError::new(Exit::NotFound, anyhow!(ENDED)))
     };
     let mut share = view().await?;
     if !steer.is_json {
@@ -134,7 +134,7 @@ async fn report(
         ));
     }
     let pin = async || Ok(view().await?.pin);
-    share.pin = progress::follow(share.pin, pin, progress::Lines::of_people()).await?;
+    share.pin = progress::follow(share.pin, pin, progress::ProgressStyle::of_people()).await?;
     share.pin.files = share.files;
     let summary = progress::summary(&share.pin);
     if share.pin.state != JobState::Ready {

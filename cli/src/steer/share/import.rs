@@ -16,8 +16,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::archive::{Blob, Compression, Files, SOURCES, bad};
-use crate::exit::Failure;
+use super::archive::{Compression, Files, SOURCES, SpooledFile, bad};
+use crate::exit::ExitError;
 
 /// The limit on the manifests and configurations that are read, and on how deep indexes are nested.
 const MAX_DOCUMENTS: usize = 512;
@@ -39,7 +39,7 @@ pub(super) struct Image {
     /// The descriptor of its manifest or index.
     descriptor: Value,
     /// All its parts, by their digests.
-    blobs: BTreeMap<String, Rc<Blob>>,
+    blobs: BTreeMap<String, Rc<SpooledFile>>,
     /// Those that it runs on, such as `linux/amd64`.
     pub(super) platforms: BTreeSet<String>,
     /// The platforms and other entries of its index that the archive lacks.
@@ -65,7 +65,7 @@ struct Reader {
 
 impl Image {
     /// Reads the only image of `files`, or else the one that is called `REPOSITORY:TAG`.
-    pub(super) fn read(files: Files, name: &str) -> Result<Self, Failure> {
+    pub(super) fn read(files: Files, name: &str) -> Result<Self, ExitError> {
         let mut reader = Reader {
             files,
             documents: 0,
@@ -107,7 +107,7 @@ impl Image {
     }
 
     /// The files of its OCI layout, by their paths. They do not depend on the image's name.
-    pub(super) fn files(&self) -> Result<BTreeMap<String, Rc<Blob>>, Failure> {
+    pub(super) fn files(&self) -> Result<BTreeMap<String, Rc<SpooledFile>>, ExitError> {
         let own = ["mediaType", "digest", "size"].map(|it| (it, &self.descriptor[it]));
         let index = index_of(&[json!(BTreeMap::from(own))]);
         let mut files = BTreeMap::from([
@@ -123,7 +123,7 @@ impl Image {
     }
 
     /// An image that has only its manifest so far. It takes over the platform and the annotations of `descriptor`.
-    fn of(manifest: Rc<Blob>, mut descriptor: Value) -> Result<Self, Failure> {
+    fn of(manifest: Rc<SpooledFile>, mut descriptor: Value) -> Result<Self, ExitError> {
         let kind = type_of(&bytes_of(&manifest)?);
         let unknown = || bad(format!("{} is no manifest of an image", manifest.digest));
         descriptor["mediaType"] = kind.ok_or_else(unknown)?.into();
@@ -137,13 +137,17 @@ impl Image {
         })
     }
 
-    fn add(&mut self, blob: Rc<Blob>) {
+    fn add(&mut self, blob: Rc<SpooledFile>) {
         self.blobs.insert(blob.digest.clone(), blob);
     }
 }
 
 impl Reader {
-    fn parse<T: DeserializeOwned>(&mut self, blob: &Blob, what: &str) -> Result<T, Failure> {
+    fn parse<T: DeserializeOwned>(
+        &mut self,
+        blob: &SpooledFile,
+        what: &str,
+    ) -> Result<T, ExitError> {
         self.documents += 1;
         if self.documents > MAX_DOCUMENTS {
             return Err(bad(
@@ -154,13 +158,13 @@ impl Reader {
         parsed.map_err(|error| bad(format!("{what:?} is damaged ({error}); {SOURCES}")))
     }
 
-    fn parse_file<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, Failure> {
+    fn parse_file<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, ExitError> {
         let blob = self.files.get(path)?;
         blob.map(|blob| self.parse(&blob, path)).transpose()
     }
 
     /// The verified blob of a descriptor, or its digest if the archive lacks it.
-    fn blob(&mut self, descriptor: &Value) -> Result<Result<Rc<Blob>, String>, Failure> {
+    fn blob(&mut self, descriptor: &Value) -> Result<Result<Rc<SpooledFile>, String>, ExitError> {
         let digest = descriptor["digest"].as_str().unwrap_or_default();
         if !matches!(digest.parse(), Ok(Digest::Sha256(_))) {
             return Err(bad(format!(
@@ -176,7 +180,7 @@ impl Reader {
         Ok(Ok(blob))
     }
 
-    fn of_layout(&mut self, listed: &[&Value], name: &str) -> Result<FoundImage, Failure> {
+    fn of_layout(&mut self, listed: &[&Value], name: &str) -> Result<FoundImage, ExitError> {
         let names = |it: &&Value| {
             let names = NAMES
                 .iter()
@@ -193,7 +197,7 @@ impl Reader {
         }
     }
 
-    fn walk(&mut self, descriptor: &Value, depth: usize) -> Result<FoundImage, Failure> {
+    fn walk(&mut self, descriptor: &Value, depth: usize) -> Result<FoundImage, ExitError> {
         let blob = match self.blob(descriptor)? {
             Ok(blob) => blob,
             Err(digest) => return Ok(Err(digest)),
@@ -222,11 +226,11 @@ impl Reader {
 
     fn of_index(
         &mut self,
-        mut blob: Rc<Blob>,
+        mut blob: Rc<SpooledFile>,
         mut index: Value,
         descriptor: Value,
         depth: usize,
-    ) -> Result<FoundImage, Failure> {
+    ) -> Result<FoundImage, ExitError> {
         if depth >= MAX_DEPTH {
             return Err(bad("the image's indexes are nested too deeply"));
         }
@@ -270,7 +274,7 @@ impl Reader {
         &mut self,
         all: &[DockerManifestEntry],
         name: &str,
-    ) -> Result<FoundImage, Failure> {
+    ) -> Result<FoundImage, ExitError> {
         let names = |it: &DockerManifestEntry| {
             (it.config.clone(), it.repo_tags.clone().unwrap_or_default())
         };
@@ -329,7 +333,7 @@ fn choose<'a, T>(
     all: &'a [T],
     about: impl Fn(&T) -> (String, Vec<String>),
     name: &str,
-) -> Result<Vec<&'a T>, Failure> {
+) -> Result<Vec<&'a T>, ExitError> {
     let tag = name.rsplit(':').next().unwrap_or_default();
     let those = |is_meant: &dyn Fn(&[String]) -> bool| {
         let meant = all.iter().filter(|it| is_meant(&about(it).1));
@@ -358,7 +362,7 @@ fn have_distinct_platforms(descriptors: &[&&Value]) -> bool {
     platforms.is_some_and(|all| all.len() == descriptors.len())
 }
 
-fn ambiguous(names: &[String]) -> Failure {
+fn ambiguous(names: &[String]) -> ExitError {
     bad(match names {
         [] => "the archive does not have exactly one image; save one alone".to_owned(),
         _ => format!(
@@ -368,7 +372,7 @@ fn ambiguous(names: &[String]) -> Failure {
     })
 }
 
-fn wrong(part: &str) -> Failure {
+fn wrong(part: &str) -> ExitError {
     bad(format!(
         "the part {part:?} does not match its digest; save the image again"
     ))
@@ -393,7 +397,7 @@ fn platform(about: &Value) -> Option<String> {
     Some(words.join("/").escape_debug().to_string())
 }
 
-fn describe(kind: &str, blob: &Blob) -> Value {
+fn describe(kind: &str, blob: &SpooledFile) -> Value {
     let kind = format!("application/vnd.oci.image.{kind}");
     json!({"mediaType": kind, "digest": blob.digest, "size": blob.length})
 }
@@ -402,11 +406,11 @@ fn index_of(manifests: &[Value]) -> Value {
     json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests})
 }
 
-fn blob_of(document: &Value) -> Result<Rc<Blob>, Failure> {
-    Blob::of(document.to_string().as_bytes())
+fn blob_of(document: &Value) -> Result<Rc<SpooledFile>, ExitError> {
+    SpooledFile::of(document.to_string().as_bytes())
 }
 
-fn bytes_of(document: &Blob) -> Result<Vec<u8>, Failure> {
+fn bytes_of(document: &SpooledFile) -> Result<Vec<u8>, ExitError> {
     if document.length > MAX_MANIFEST_BYTES {
         return Err(bad(format!(
             "{} is too long for a manifest or configuration",

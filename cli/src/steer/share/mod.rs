@@ -27,7 +27,7 @@ use super::format::{table_or, time};
 use super::{owner_key, progress};
 use crate::args::{ShareArgs, SteerArgs};
 use crate::client::DaemonClient;
-use crate::exit::{Exit, Failure};
+use crate::exit::{Exit, ExitError};
 use crate::list::view::size;
 use crate::{get, print};
 
@@ -35,16 +35,16 @@ use crate::{get, print};
 const TTL: Duration = Duration::from_hours(7 * 24);
 const ENDED: &str = "the share has ended, or one with fewer replicas has replaced it";
 
-pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
+pub(super) async fn share(args: &ShareArgs) -> Result<Exit, ExitError> {
     if let Some(name) = &args.image {
         return Box::pin(image::share(args, name)).await;
     }
     let found = std::fs::metadata(&args.path).with_context(|| args.path.display().to_string());
-    let found = found.map_err(|error| Failure::new(Exit::Usage, error))?;
+    let found = found.map_err(|error| ExitError::new(Exit::Usage, error))?;
     let is_folder = found.is_dir();
     let has_patterns = !args.include.is_empty() || !args.exclude.is_empty();
     if has_patterns && !is_folder {
-        return Err(Failure::usage("--include and --exclude need a folder"));
+        return Err(ExitError::usage("--include and --exclude need a folder"));
     }
     let steer = DaemonClient::of(&args.common).await?;
     steer.check_trust()?;
@@ -60,7 +60,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
     let tree = tree.transpose().map_err(unreadable)?;
     check_patterns(&selection, &args.path)?;
     if args.name.is_some() && tree.as_ref().is_some_and(|it| it.paths().next().is_none()) {
-        return Err(Failure::usage(format!(
+        return Err(ExitError::usage(format!(
             "nothing was shared, because {} has no files and the name's watchers would lose theirs; check the path, and that its disk is mounted",
             args.path.display()
         )));
@@ -113,7 +113,7 @@ pub(super) async fn share(args: &ShareArgs) -> Result<Exit, Failure> {
 
 /// Warns of the patterns that have matched nothing in `folder`. An exclusion that also looks mistyped is an error,
 /// because a warning would come too late for the file that it means.
-fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
+fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), ExitError> {
     for pattern in selection.unmatched(&selection.exclude) {
         let text = pattern.as_str();
         let starts_outside = text
@@ -123,7 +123,7 @@ fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
             .skip(1)
             .any(|part| matches!(part, "" | "." | ".." | "~") || folder.ends_with(part));
         if starts_outside || text.contains(['{', '}', ',', ' ']) {
-            return Err(Failure::usage(format!(
+            return Err(ExitError::usage(format!(
                 "nothing was shared, because --exclude {text:?} matches no file; write the path from inside the folder, and alternatives as in '*.{{pt,bin}}'"
             )));
         }
@@ -136,7 +136,7 @@ fn check_patterns(selection: &Selection, folder: &Path) -> Result<(), Failure> {
 async fn check_name(
     steer: &DaemonClient,
     args: &ShareArgs,
-) -> Result<(Option<ShareVersion>, Option<SecretKey>), Failure> {
+) -> Result<(Option<ShareVersion>, Option<SecretKey>), ExitError> {
     let Some(name) = args.name.clone() else {
         return Ok((None, None));
     };
@@ -146,8 +146,8 @@ async fn check_name(
             // Only a user who may set a new key gets a file.
             let any = SecretKey::from_bytes(random_bytes());
             let found = steer.call(FindShare::MoveWith(name, any)).await;
-            let versions = found.map_err(|Failure { exit, error }| {
-                Failure::new(
+            let versions = found.map_err(|ExitError { exit, error }| {
+                ExitError::new(
                     exit,
                     error.context(format!("{} does not exist", path.display())),
                 )
@@ -173,7 +173,7 @@ async fn report(
     address: Address,
     id: u32,
     is_fragile: bool,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let told = Cell::new(0);
     let view = async || {
         let id = Some(id);
@@ -184,7 +184,7 @@ async fn report(
                 .skip(told.replace(notes.len()))
                 .for_each(print::note);
         }
-        found.ok_or_else(|| Failure::new(Exit::NotFound, anyhow!(ENDED)))
+        found.ok_or_else(|| ExitError::new(Exit::NotFound, anyhow!(ENDED)))
     };
     let mut share = view().await?;
     if !steer.is_json {
@@ -203,7 +203,7 @@ async fn report(
     }
     if args.wait {
         let pin = async || Ok(view().await?.pin);
-        share.pin = progress::follow(share.pin, pin, progress::Lines::of_people()).await?;
+        share.pin = progress::follow(share.pin, pin, progress::ProgressStyle::of_people()).await?;
     }
     if steer.is_json {
         share.address = address.to_string();
@@ -246,7 +246,7 @@ pub(super) async fn end(
     name: Option<Name>,
     key_file: Option<&Path>,
     common: &SteerArgs,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, ExitError> {
     let owner_key = key_file.map(owner_key::read).transpose()?;
     let steer = DaemonClient::of(common).await?;
     if owner_key.is_some() {
@@ -261,7 +261,7 @@ pub(super) async fn end(
         .await
 }
 
-pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Exit, Failure> {
+pub(super) async fn list(share: Option<String>, common: &SteerArgs) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(common).await?;
     steer
         .show(ListShares { share, id: None }, |it| table(it))

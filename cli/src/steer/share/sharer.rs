@@ -8,16 +8,16 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use dfnode_base::ambient::seed;
 use dfnode_base::descriptor::is_on_fuse;
-use dfnode_cluster::shares::{Batch, OfferFile, OfferedFile, SharedPart};
-use dfnode_content::share::{List, Part, Source, Tree, open_file};
+use dfnode_cluster::shares::{OfferFile, OfferedFile, OfferedFiles, SharedPart};
+use dfnode_content::share::{List, Part, PartSource, Tree, open_file};
 use dfnode_node::control::Client;
 use dfnode_source::share::{Address, Key, Name};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::args::ShareArgs;
 use crate::client::{DaemonClient, refusal};
-use crate::exit::{Exit, Failure};
-use crate::steer::hashing::Meter;
+use crate::exit::{Exit, ExitError};
+use crate::steer::hashing::ProgressPrinter;
 
 /// How many large files the node hashes at once.
 const FILES_AT_ONCE: usize = 4;
@@ -31,7 +31,7 @@ pub(super) struct ShareUploader<'a> {
     batch_id: u64,
     /// The length of all files.
     all_bytes: u64,
-    meter: Meter,
+    meter: ProgressPrinter,
     /// The length of the folder's large files, if the cache copies them.
     copied_bytes: Cell<u64>,
     /// Whether a restart of the node would lose a file.
@@ -51,7 +51,7 @@ impl<'a> ShareUploader<'a> {
             key,
             batch_id: seed(),
             all_bytes,
-            meter: Meter::start(all_bytes),
+            meter: ProgressPrinter::start(all_bytes),
             copied_bytes: Cell::new(0),
             is_fragile: Cell::new(false),
         }
@@ -73,12 +73,12 @@ impl<'a> ShareUploader<'a> {
         args: &ShareArgs,
         mut tree: Tree,
         earlier: Option<&List>,
-    ) -> Result<(Address, Vec<SharedPart>, usize), Failure> {
+    ) -> Result<(Address, Vec<SharedPart>, usize), ExitError> {
         let (root, follows) = (&args.path, args.follow_links);
         let groups = tree.divide(earlier).map_err(unreadable)?;
         let paths = groups.iter().filter_map(|group| match &group.source {
-            Source::File(path) => Some(path),
-            Source::Pack | Source::Kept(_) => None,
+            PartSource::File(path) => Some(path),
+            PartSource::Pack | PartSource::Kept(_) => None,
         });
         if args.copy {
             let found = paths.clone().filter_map(|path| path.metadata().ok());
@@ -89,12 +89,12 @@ impl<'a> ShareUploader<'a> {
         let mut large = large.into_iter();
         for group in &groups {
             let part = match group.source {
-                Source::Kept(part) => {
+                PartSource::Kept(part) => {
                     self.meter.finish(tree.bytes_of(group));
                     part
                 }
-                Source::File(_) => part_of(&large.next().context("a file was not offered")?),
-                Source::Pack => {
+                PartSource::File(_) => part_of(&large.next().context("a file was not offered")?),
+                PartSource::Pack => {
                     let pack =
                         temporary(|pack| tree.pack(group, &self.meter.follow(pack.try_clone()?)))?;
                     self.meter.finish(tree.bytes_of(group));
@@ -126,7 +126,7 @@ impl<'a> ShareUploader<'a> {
         path: &Path,
         follows_link: bool,
         copy: bool,
-    ) -> Result<OfferedFile, Failure> {
+    ) -> Result<OfferedFile, ExitError> {
         let file = open_file(path, follows_link).map_err(unreadable)?;
         self.offer_followed(file, copy, path).await
     }
@@ -137,7 +137,7 @@ impl<'a> ShareUploader<'a> {
         file: File,
         copy: bool,
         path: &Path,
-    ) -> Result<OfferedFile, Failure> {
+    ) -> Result<OfferedFile, ExitError> {
         let file = self.meter.follow(file);
         // The node reads no file whose server a user may stall.
         let offered = if is_on_fuse(&file)? {
@@ -156,11 +156,11 @@ impl<'a> ShareUploader<'a> {
         file: &File,
         copy: bool,
         path: &Path,
-    ) -> Result<OfferedFile, Failure> {
+    ) -> Result<OfferedFile, ExitError> {
         let mut request = OfferFile {
             key: self.key,
             copy,
-            batch: Some(Batch {
+            batch: Some(OfferedFiles {
                 id: self.batch_id,
                 name: self.name.clone(),
                 bytes: self.copied_bytes.get(),
@@ -185,8 +185,8 @@ impl<'a> ShareUploader<'a> {
         self.is_fragile
             .update(|it| it || offered.as_ref().is_ok_and(|it| !it.is_lasting));
         offered.map_err(|error| {
-            let Failure { exit, error } = refusal(error);
-            Failure::new(
+            let ExitError { exit, error } = refusal(error);
+            ExitError::new(
                 exit,
                 error.context(format!("cannot share {}", path.display())),
             )
@@ -202,18 +202,19 @@ pub(super) const fn part_of(offered: &OfferedFile) -> Part {
 }
 
 /// A nameless file with what `write` has written.
-fn temporary(write: impl FnOnce(&File) -> io::Result<()>) -> Result<File, Failure> {
+fn temporary(write: impl FnOnce(&File) -> io::Result<()>) -> Result<File, ExitError> {
     let advice = "cannot write a temporary file; name a folder with room in TMPDIR";
     let file = tempfile::tempfile().context(advice)?;
     match write(&file) {
         Ok(()) => Ok(file),
-        Err(error) if dfnode_node::disk::is_full(error.kind()) => {
-            Err(Failure::new(Exit::NoSpace, anyhow!(error).context(advice)))
-        }
+        Err(error) if dfnode_node::disk::is_full(error.kind()) => Err(ExitError::new(
+            Exit::NoSpace,
+            anyhow!(error).context(advice),
+        )),
         Err(error) => Err(unreadable(error)),
     }
 }
 
-pub(super) fn unreadable(error: io::Error) -> Failure {
-    Failure::new(Exit::Usage, error)
+pub(super) fn unreadable(error: io::Error) -> ExitError {
+    ExitError::new(Exit::Usage, error)
 }

@@ -1,7 +1,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{Draft, Hint, MAX_VALUE_BYTES, Output, SecretKey, Signer as _, Spreader, child_key};
+use crate::{
+    MAX_VALUE_BYTES, Output, RecordHash, SecretKey, Signer as _, Spreader, UnsignedEntry, child_key,
+};
 
 const ADMIN: SecretKey = SecretKey::from_bytes([1; 32]);
 const ALICE: SecretKey = SecretKey::from_bytes([2; 32]);
@@ -11,16 +13,16 @@ fn guarded() -> Record {
     Record::new([ADMIN.public()].into())
 }
 
-fn draft(key: &str, number: u64, value: Option<&str>) -> Draft {
-    Draft {
+fn draft(key: &str, number: u64, value: Option<&str>) -> UnsignedEntry {
+    UnsignedEntry {
         key: key.to_owned(),
         number,
         value: value.map(str::to_owned),
-        ..Draft::default()
+        ..UnsignedEntry::default()
     }
 }
 
-fn grant(number: u64, role: Role, expires: Option<u64>, is_revoked: bool) -> Draft {
+fn grant(number: u64, role: Role, expires: Option<u64>, is_revoked: bool) -> UnsignedEntry {
     let grant = Grant {
         name: "alice".to_owned(),
         role,
@@ -167,7 +169,7 @@ fn a_revoked_key_cannot_even_backdate() {
 fn children_need_their_parents_delegate() {
     let mut record = with_operator();
     let child = || draft(&child_key("job/1", "files"), 1, Some("1"));
-    let job = Draft {
+    let job = UnsignedEntry {
         delegate: Some(NODE.public()),
         until: Some(50),
         ..draft("job/1", 5, Some("1"))
@@ -187,7 +189,7 @@ fn children_need_their_parents_delegate() {
     assert_eq!(expired.hash(), with_operator().hash());
     offer(
         &mut record,
-        Draft {
+        UnsignedEntry {
             number: 6,
             value: None,
             ..job
@@ -262,7 +264,7 @@ fn records_that_never_agree_stop_pulling() {
         while let Some(output) = spreaders[side].poll_output() {
             match output {
                 Output::Hint(_, hint) => {
-                    let hint = Hint::decode(&hint.encode()).unwrap();
+                    let hint = RecordHash::decode(&hint.encode()).unwrap();
                     spreaders[1 - side].handle_hint(now, &records[1 - side], peers[side], hint);
                 }
                 Output::Pull(from, pull) => {
@@ -284,7 +286,7 @@ fn records_that_never_agree_stop_pulling() {
 
 #[test]
 fn an_entry_keeps_its_bytes() {
-    let entry = Draft {
+    let entry = UnsignedEntry {
         until: Some(9),
         delegate: Some(NODE.public()),
         via: "root on a".to_owned(),
@@ -313,7 +315,7 @@ proptest! {
                 1 => draft("block/a", number, None),
                 2 => draft("block/a", number, Some("1")),
                 3 => draft("job/1", number, None),
-                4 => Draft { delegate: Some(NODE.public()), ..draft("job/1", number, Some("1")) },
+                4 => UnsignedEntry { delegate: Some(NODE.public()), ..draft("job/1", number, Some("1")) },
                 _ => draft(&child_key("job/1", "files"), number, Some("1")),
             };
             records[node].apply(0, vec![write.sign(&[ADMIN, ALICE, NODE][author])]);
@@ -329,9 +331,9 @@ proptest! {
     }
 }
 
-fn share_of(host: &SecretKey, slot: usize, value: &str) -> Draft {
+fn share_of(host: &SecretKey, slot: usize, value: &str) -> UnsignedEntry {
     let key = format!("{}{slot}", shares_of(&host.public()));
-    Draft {
+    UnsignedEntry {
         until: Some(9),
         ..draft(&key, 1, Some(value))
     }
@@ -340,7 +342,7 @@ fn share_of(host: &SecretKey, slot: usize, value: &str) -> Draft {
 #[test]
 fn a_host_writes_only_its_own_expiring_shares() {
     let mut record = guarded();
-    let lasting = Draft {
+    let lasting = UnsignedEntry {
         until: None,
         ..share_of(&NODE, 0, "1")
     };
@@ -402,7 +404,7 @@ fn overfull_records_agree_and_lose_nothing() {
 #[test]
 fn a_wrong_clock_destroys_no_entry() {
     let mut record = guarded();
-    let share = Draft {
+    let share = UnsignedEntry {
         delegate: Some(NODE.public()),
         ..share_of(&NODE, 0, "1")
     };
@@ -426,7 +428,7 @@ fn a_preheater_writes_only_preheats() {
         let granted = grant(1, Role::Preheater, Some(100), false);
         offer(&mut record, granted.sign(&ADMIN)).unwrap();
         let mut write = |key, number, value, until| {
-            let draft = Draft {
+            let draft = UnsignedEntry {
                 until,
                 ..draft(key, number, value)
             };

@@ -67,12 +67,12 @@ fn no_event_makes_the_decoder_panic() {
 
 #[test]
 fn no_sync_message_makes_the_decoder_panic() {
-    fuzz(&["sync_open"], |bytes| Open::read(bytes).is_ok());
+    fuzz(&["sync_open"], |bytes| SyncRequest::read(bytes).is_ok());
     fuzz(&["sync_answer"], |bytes| {
-        Answer::read(bytes).is_ok_and(|answer| read_load(&answer.load).is_ok())
+        SyncResponse::read(bytes).is_ok_and(|answer| read_load(&answer.load).is_ok())
     });
     fuzz(&["sync_last"], |bytes| {
-        Last::read(bytes).is_ok_and(|last| read_load(&last.load).is_ok())
+        SyncFinish::read(bytes).is_ok_and(|last| read_load(&last.load).is_ok())
     });
 }
 
@@ -81,9 +81,9 @@ proptest! {
     fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..MAX_DATAGRAM_BYTES + 10)) {
         let _either_way = read_datagram(&bytes);
         let _either_way = Item::read(&bytes).map(|item| item.is_genuine());
-        let _either_way = Open::read(&bytes);
-        let _either_way = Answer::read(&bytes);
-        let _either_way = Last::read(&bytes);
+        let _either_way = SyncRequest::read(&bytes);
+        let _either_way = SyncResponse::read(&bytes);
+        let _either_way = SyncFinish::read(&bytes);
         let _either_way = Record::from_front(&bytes);
     }
 

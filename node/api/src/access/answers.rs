@@ -1,7 +1,7 @@
 //! What the source's response about one caller means for that caller.
 
 use dfnode_gossip::Now;
-use dfnode_http::{AUTHORIZATION_TTL_SOURCE_DOWN, Wait};
+use dfnode_http::{AUTHORIZATION_TTL_SOURCE_DOWN, OutageTimeout};
 use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use tracing::debug;
@@ -10,7 +10,7 @@ use super::{Access, CallerId, Decision, Output, Rejection, must_await_digest};
 
 /// The source's response to an authorization request or a content proof.
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum AuthorizationAnswer {
     /// The version that the task holds.
     Same,
     /// Another version: the content differs per caller, or has just changed.
@@ -31,7 +31,7 @@ impl Access {
         &mut self,
         now: Now,
         caller: CallerId,
-        (asked, answer): (VersionId, Answer),
+        (asked, answer): (VersionId, AuthorizationAnswer),
         meta: Option<&Meta>,
         has_matched: bool,
     ) {
@@ -54,20 +54,24 @@ impl Access {
         let owner = credential.without_choice().as_owner();
         let is_theirs = is_open || !is_barred && self.owner(caller.task) == Some(owner);
         match answer {
-            Answer::Same => self.authorize(now, caller, asked),
-            Answer::Newer => self.outputs.push_back(Output::Revalidate(caller)),
-            Answer::Varies if self.owner(caller.task) == Some(credential) => {
+            AuthorizationAnswer::Same => self.authorize(now, caller, asked),
+            AuthorizationAnswer::Newer => self.outputs.push_back(Output::Revalidate(caller)),
+            AuthorizationAnswer::Varies if self.owner(caller.task) == Some(credential) => {
                 self.authorize(now, caller, asked);
             }
-            Answer::Other if is_theirs => self.authorize(now, caller, asked),
-            Answer::Failed(failure) if is_open && !is_denial(&failure) => {
+            AuthorizationAnswer::Other if is_theirs => self.authorize(now, caller, asked),
+            AuthorizationAnswer::Failed(failure) if is_open && !is_denial(&failure) => {
                 self.authorize(now, caller, asked);
             }
-            Answer::Other if credential.is_secret() => self.move_by_secrets(caller, Some(meta)),
-            Answer::Other | Answer::Varies => {
+            AuthorizationAnswer::Other if credential.is_secret() => {
+                self.move_by_secrets(caller, Some(meta));
+            }
+            AuthorizationAnswer::Other | AuthorizationAnswer::Varies => {
                 self.move_to_private_task(caller, credential, Some(meta));
             }
-            Answer::Failed(failure) => self.handle_unconfirmed(now, caller, meta, failure),
+            AuthorizationAnswer::Failed(failure) => {
+                self.handle_unconfirmed(now, caller, meta, failure);
+            }
         }
     }
 
@@ -78,7 +82,7 @@ impl Access {
         else {
             return false;
         };
-        let age = AUTHORIZATION_TTL_SOURCE_DOWN.saturating_sub(Wait::PATIENT.silence);
+        let age = AUTHORIZATION_TTL_SOURCE_DOWN.saturating_sub(OutageTimeout::PATIENT.silence);
         applicant.credential.is_secret()
             && known.is_granted(now, version, applicant.credential, age)
     }

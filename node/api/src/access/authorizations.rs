@@ -7,7 +7,7 @@ use dfnode_gossip::Now;
 use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_tracker::{Meta, VersionId};
 
-use super::Credential;
+use super::CredentialHash;
 use crate::get::ContentName;
 
 /// Maximum number of authorized credentials per task.
@@ -22,17 +22,23 @@ const MAX_OWNERS: usize = 64;
 #[derive(Default)]
 pub(super) struct Authorizations {
     /// The credential that names this private task. Callers with exactly this credential need no further check.
-    pub(super) owner: Option<Credential>,
+    pub(super) owner: Option<CredentialHash>,
     /// When the source last gave a version to a credential, oldest first. Most tasks have one, for which a B-tree
     /// would allocate eleven slots.
-    granted: Vec<(VersionId, Credential, Now)>,
+    granted: Vec<(VersionId, CredentialHash, Now)>,
     users: Option<BTreeSet<u32>>,
     authorities: BTreeSet<String>,
 }
 
 impl Authorizations {
     /// Records that the source gave `version` to a local user with this credential.
-    pub(super) fn grant(&mut self, now: Now, version: VersionId, credential: Credential, uid: u32) {
+    pub(super) fn grant(
+        &mut self,
+        now: Now,
+        version: VersionId,
+        credential: CredentialHash,
+        uid: u32,
+    ) {
         if credential.is_secret() {
             self.add_user(uid);
         }
@@ -49,7 +55,7 @@ impl Authorizations {
     }
 
     /// The credentials to which the source gave `version`, and when.
-    pub(super) fn grants_of(&self, version: VersionId) -> Vec<(Credential, Now)> {
+    pub(super) fn grants_of(&self, version: VersionId) -> Vec<(CredentialHash, Now)> {
         let own = self.granted.iter().filter(|one| one.0 == version);
         own.map(|one| (one.1, one.2)).collect()
     }
@@ -58,7 +64,7 @@ impl Authorizations {
     pub(super) fn inherit(
         &mut self,
         version: VersionId,
-        grants: Vec<(Credential, Now)>,
+        grants: Vec<(CredentialHash, Now)>,
         users: Vec<u32>,
     ) {
         if self.granted.is_empty() {
@@ -86,7 +92,7 @@ impl Authorizations {
     }
 
     /// Revokes every authorization for the secrets in `credential`.
-    pub(super) fn revoke(&mut self, credential: Credential) {
+    pub(super) fn revoke(&mut self, credential: CredentialHash) {
         let secrets = credential.without_choice();
         self.granted
             .retain(|(_, granted, _)| granted.without_choice() != secrets);
@@ -97,7 +103,7 @@ impl Authorizations {
         &self,
         now: Now,
         version: VersionId,
-        credential: Credential,
+        credential: CredentialHash,
         age: Duration,
     ) -> bool {
         self.granted

@@ -15,7 +15,7 @@ const OWN_ROOTS: &str = ":cacert";
 /// Keyed hashes of the request fields that may make the source's response specific to a caller. They are equal on all
 /// hosts that share the cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Credential {
+pub struct CredentialHash {
     /// Hash of the caller's secrets.
     proof: Hash,
     /// Hash of the secrets and of the headers that a source may vary on. Equals `proof` without such headers.
@@ -25,7 +25,7 @@ pub struct Credential {
 type Hash = [u8; 32];
 const NOTHING: Hash = [0; 32];
 
-impl Credential {
+impl CredentialHash {
     /// An anonymous caller.
     #[cfg(test)]
     const NONE: Self = Self {
@@ -106,7 +106,7 @@ impl Fetch {
     /// Whether the request may identify its caller, for example by a password, a token or a signed URL.
     pub fn has_credentials(&self) -> bool {
         // Only the presence of a hash matters, so any key will do.
-        Credential::of(self, &NOTHING).is_secret()
+        CredentialHash::of(self, &NOTHING).is_secret()
     }
 
     /// Whether the request has headers that a source may vary on.
@@ -152,7 +152,7 @@ fn hash(fields: &mut [(String, String)], key: &[u8; 32]) -> Hash {
     *hasher.finalize().as_bytes()
 }
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for CredentialHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match (self.is_secret(), self.is_some()) {
             (true, _) => "Credential(…)",
@@ -181,7 +181,7 @@ fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
 }
 
 /// The task that a request belongs to. With `owner`, the private task of that credential.
-pub fn task_of(request: &GetRequest, owner: Option<Credential>) -> TaskId {
+pub fn task_of(request: &GetRequest, owner: Option<CredentialHash>) -> TaskId {
     if let Some(address) = Address::of(&request.url) {
         return address.task();
     }
@@ -214,7 +214,7 @@ pub fn task_of_url(
     filter: &[String],
     tag: &str,
     headers: &[(String, String)],
-    owner: Option<Credential>,
+    owner: Option<CredentialHash>,
 ) -> TaskId {
     let headers: Vec<(&str, &str)> = headers
         .iter()
@@ -254,15 +254,15 @@ mod tests {
             "http://h/f?a=1",
             &[("Accept", "x/y"), ("X-Request-Id", "1")],
         );
-        assert!(!Credential::of(&plain, KEY).is_secret());
+        assert!(!CredentialHash::of(&plain, KEY).is_secret());
         for headers in [
             [("Authorization", "Bearer x")],
             [("Cookie", "a=b")],
             [("X-Secret", "1")],
         ] {
-            assert!(Credential::of(&request("http://h/f", &headers), KEY).is_some());
+            assert!(CredentialHash::of(&request("http://h/f", &headers), KEY).is_some());
         }
-        assert!(Credential::of(&request("http://u:p@h/f", &[]), KEY).is_some());
+        assert!(CredentialHash::of(&request("http://u:p@h/f", &[]), KEY).is_some());
     }
 
     #[test]
@@ -273,17 +273,20 @@ mod tests {
         let typed = other.with_auth(Auth::Basic { user, password });
         assert!(typed.headers.is_empty() && typed.has_credentials());
         for same in [typed.to_get_request().unwrap().into(), typed] {
-            assert_eq!(Credential::of(&same, KEY), Credential::of(&header, KEY));
+            assert_eq!(
+                CredentialHash::of(&same, KEY),
+                CredentialHash::of(&header, KEY)
+            );
         }
     }
 
     #[test]
     fn a_user_agent_is_not_a_secret() {
-        let of = |headers| Credential::of(&request("http://h/f", headers), KEY);
+        let of = |headers| CredentialHash::of(&request("http://h/f", headers), KEY);
         let browser = of(&[("User-Agent", "Mozilla/5.0")]);
         assert!(browser.is_some() && !browser.is_secret());
         assert_ne!(browser, of(&[("User-Agent", "Wget")]));
-        assert_eq!(browser.without_choice(), Credential::NONE);
+        assert_eq!(browser.without_choice(), CredentialHash::NONE);
         let token = of(&[("Authorization", "Bearer x")]);
         let both = of(&[("Authorization", "Bearer x"), ("User-Agent", "Wget")]);
         assert!(both.is_secret() && both != token);
@@ -295,8 +298,8 @@ mod tests {
         let one = request("http://h/f?X-Amz-Signature=a&X-Amz-Date=1", &[]);
         let two = request("http://h/f?X-Amz-Signature=b&X-Amz-Date=2", &[]);
         assert_eq!(task_of(&one, None), task_of(&two, None));
-        assert!(Credential::of(&one, KEY).is_some());
-        assert_ne!(Credential::of(&one, KEY), Credential::of(&two, KEY));
+        assert!(CredentialHash::of(&one, KEY).is_some());
+        assert_ne!(CredentialHash::of(&one, KEY), CredentialHash::of(&two, KEY));
     }
 
     #[test]
@@ -306,7 +309,10 @@ mod tests {
         let mut without = request("http://h/f", &[]);
         without.filter.clone_from(&with.filter);
         assert_eq!(task_of(&with, None), task_of(&without, None));
-        assert_ne!(Credential::of(&with, KEY), Credential::of(&without, KEY));
+        assert_ne!(
+            CredentialHash::of(&with, KEY),
+            CredentialHash::of(&without, KEY)
+        );
     }
 
     #[test]
@@ -320,7 +326,7 @@ mod tests {
         let picky = request("http://h/f", &[("Accept", "text/html, */*")]);
         for any in [&curls, &wgets] {
             assert_eq!(task_of(any, None), task_of(&plain, None));
-            assert_eq!(Credential::of(any, KEY), Credential::NONE);
+            assert_eq!(CredentialHash::of(any, KEY), CredentialHash::NONE);
         }
         assert_ne!(task_of(&picky, None), task_of(&plain, None));
     }
@@ -329,7 +335,11 @@ mod tests {
     fn referer_and_forwarding_headers_separate_tasks() {
         for name in ["Referer", "Forwarded", "X-Forwarded-For"] {
             let one = request("http://h/f", &[(name, "a")]);
-            assert_eq!(Credential::of(&one, KEY), Credential::NONE, "{name}");
+            assert_eq!(
+                CredentialHash::of(&one, KEY),
+                CredentialHash::NONE,
+                "{name}"
+            );
             for other in [
                 request("http://h/f", &[(name, "b")]),
                 request("http://h/f", &[]),
@@ -360,7 +370,7 @@ mod tests {
 
     #[test]
     fn signatures_that_are_not_utf_8_stay_apart() {
-        let of = |url: &str| Credential::of(&Fetch::new(url.parse().unwrap()), &NOTHING);
+        let of = |url: &str| CredentialHash::of(&Fetch::new(url.parse().unwrap()), &NOTHING);
         assert_ne!(
             of("http://h/f?signature=%D6"),
             of("http://h/f?signature=%B9")
@@ -401,7 +411,7 @@ mod tests {
     #[test]
     fn owners_and_selecting_headers_separate_tasks() {
         let ours = request("http://h/f", &[("Authorization", "Bearer x")]);
-        let owner = Credential::of(&ours, KEY);
+        let owner = CredentialHash::of(&ours, KEY);
         assert_ne!(task_of(&ours, Some(owner)), task_of(&ours, None));
         assert_ne!(
             task_of(&request("http://h/f", &[("accept", "a")]), None),

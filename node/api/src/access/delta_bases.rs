@@ -20,7 +20,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{Meta, TaskId};
 
 use super::authorizations::Authorizations;
-use super::{Access, Applicant};
+use super::{Access, CallerAccess};
 use crate::get::ContentName;
 
 impl Access {
@@ -30,7 +30,7 @@ impl Access {
     pub fn may_all_read(&self, now: Now, task: TaskId, other: TaskId, meta: &Meta) -> bool {
         let nothing = Authorizations::default();
         let known = self.tasks.get(&other).map_or(&nothing, |known| &**known);
-        let may_read = |applicant: &Applicant| {
+        let may_read = |applicant: &CallerAccess| {
             if let Some((own, digest)) = applicant.request.content.as_ref().zip(meta.digest.clone())
             {
                 // Content has a base only at a hub, where each repository is an authority.

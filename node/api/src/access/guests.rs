@@ -19,7 +19,9 @@ use std::collections::BTreeSet;
 use dfnode_tracker::{Meta, TaskId, VersionId};
 use tracing::info;
 
-use super::{Access, Answer, CallerId, Decision, Destination, Output, Rejection, is_denial};
+use super::{
+    Access, AuthorizationAnswer, CallerId, Decision, Output, Rejection, ReroutedTask, is_denial,
+};
 use crate::get::{GetError, GetRequest};
 
 /// Why a caller leaves the common task of a digest.
@@ -67,7 +69,7 @@ impl Access {
     pub fn separate(&mut self, caller: CallerId, why: SeparationReason) {
         let stays = |decision: &Decision| !matches!(decision, Decision::Dismissed(_));
         if self.applicant(caller).is_some_and(|it| stays(&it.decision)) {
-            self.dismiss(caller, Rejection::Moved(Destination::OwnAuthority(why)));
+            self.dismiss(caller, Rejection::Moved(ReroutedTask::OwnAuthority(why)));
         }
     }
 
@@ -80,7 +82,12 @@ impl Access {
     }
 
     /// Handles the outcome of a content proof. `is_right` says whether the task's bytes are known to have the digest.
-    pub(super) fn handle_proof(&mut self, caller: CallerId, answer: Answer, is_right: bool) {
+    pub(super) fn handle_proof(
+        &mut self,
+        caller: CallerId,
+        answer: AuthorizationAnswer,
+        is_right: bool,
+    ) {
         let task = caller.task;
         let Some(applicant) = self.callers.get_mut(&caller) else {
             return;
@@ -89,7 +96,7 @@ impl Access {
             return;
         };
         let (error, is_final) = match answer {
-            Answer::Same => {
+            AuthorizationAnswer::Same => {
                 let authority = content.authority.clone();
                 info!(authority, task = %task.short(), "another source has proved that it has the same content");
                 // The task may start over before the digest has matched, and then needs another proof.
@@ -100,13 +107,15 @@ impl Access {
                     .outputs
                     .push_back(Output::KeepAuthority(task, authority));
             }
-            Answer::Other if !is_right => {
+            AuthorizationAnswer::Other if !is_right => {
                 // Only the digest tells which of the two authorities is wrong.
                 applicant.disproved = applicant.asked;
                 return;
             }
-            Answer::Other | Answer::Newer | Answer::Varies => (GetError::Unproved, is_right),
-            Answer::Failed(failure) => {
+            AuthorizationAnswer::Other
+            | AuthorizationAnswer::Newer
+            | AuthorizationAnswer::Varies => (GetError::Unproved, is_right),
+            AuthorizationAnswer::Failed(failure) => {
                 let is_final = is_right && is_denial(&failure);
                 (failure.into(), is_final)
             }

@@ -68,14 +68,14 @@ impl TokenStatus {
 
 /// How long ago a hub last gave a file to a token and refused that token any, as far as the reachable hosts remember.
 #[derive(Debug, Clone, Copy)]
-pub struct History {
+pub struct GrantHistory {
     /// The age of the last acceptance. In doubt, it must be too high.
     pub accepted: Option<Duration>,
     /// The age of the last refusal. In doubt, it must be too low.
     pub refused: Option<Duration>,
 }
 
-impl History {
+impl GrantHistory {
     /// The age of the acceptance, unless a refusal has followed it.
     pub fn unrefused_age(self) -> Option<Duration> {
         self.accepted
@@ -125,7 +125,7 @@ mod tests {
             ),
         ] {
             let [accepted, refused] = [accepted, refused].map(|it| it.map(Duration::from_secs));
-            let history = History { accepted, refused };
+            let history = GrantHistory { accepted, refused };
             let admits = history.admits(Duration::from_secs(10), standing);
             assert_eq!(admits, expected, "{history:?} {standing:?}");
         }

@@ -5,14 +5,14 @@
 //! For a task named by a URL, one of these must hold:
 //!
 //! - The version is public, and the caller sends neither credentials nor headers that the source may vary on.
-//! - The task's id includes the caller's [`Credential`]. A caller moves to such a private task when the source gives it
+//! - The task's id includes the caller's [`CredentialHash`]. A caller moves to such a private task when the source gives it
 //!   other content than the shared task holds.
 //! - The source gave this version to the same credential within `AUTHORIZATION_TTL`, or within
 //!   `AUTHORIZATION_TTL_SOURCE_DOWN` if it cannot be asked. A denial revokes the authorization at once.
 //!
 //! Otherwise the node asks the source on the caller's behalf. If the source is down, a public version is served.
 //!
-//! None of this counts for a caller whose credential the source has last [refused](Refusals) for that file.
+//! None of this counts for a caller whose credential the source has last [refused](SourceRefusals) for that file.
 //!
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
 //! enough only if the bytes were read from the same authority; `guests.rs` has the rule for other bytes.
@@ -40,9 +40,9 @@ use dfnode_gossip::Now;
 use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
 use dfnode_tracker::{Meta, TaskId, VersionId};
 
-pub use self::answers::{Answer, is_denial};
+pub use self::answers::{AuthorizationAnswer, is_denial};
 use self::authorizations::Authorizations;
-pub use self::credentials::{Credential, task_of, task_of_url};
+pub use self::credentials::{CredentialHash, task_of, task_of_url};
 pub use self::guests::{SeparationReason, is_in_common_task, must_await_digest};
 use crate::get::{Fetch, GetError, SourcePolicy};
 
@@ -82,16 +82,16 @@ pub enum Rejection {
     /// The download fails for this caller only.
     Failed(GetError),
     /// The caller belongs to another task.
-    Moved(Destination),
+    Moved(ReroutedTask),
     /// The cached response has no validator and is not for this caller, which downloads directly.
     Direct,
     /// The task has no version for the caller, which may get an earlier one.
-    Unavailable(Box<Unavailable>),
+    Unavailable(Box<NoVersionReason>),
 }
 
 /// Why a task has no version for a caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unavailable {
+pub struct NoVersionReason {
     /// The caller's error if there is no earlier version either.
     pub error: GetError,
     /// The task's version, if that is private. A host that has not heard so must not stand in with it.
@@ -100,7 +100,7 @@ pub struct Unavailable {
 
 /// The task that a moved caller belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Destination {
+pub enum ReroutedTask {
     /// The private task of its credential.
     Private,
     /// The task with this host's marker.
@@ -116,9 +116,9 @@ pub enum Destination {
 pub enum Output {
     /// Tell the caller.
     Decided(CallerId, Decision),
-    /// Ask the source whether it gives this version to the caller, and pass on its [`Answer`].
+    /// Ask the source whether it gives this version to the caller, and pass on its [`AuthorizationAnswer`].
     Ask(CallerId, Meta),
-    /// Have the caller's authority prove that it holds this version, and pass on its [`Answer`].
+    /// Have the caller's authority prove that it holds this version, and pass on its [`AuthorizationAnswer`].
     Prove(CallerId, Meta),
     /// Have the task's version validated for this caller, however recently that was done.
     Revalidate(CallerId),
@@ -128,7 +128,7 @@ pub enum Output {
 
 /// The requests for a file that the source has refused, and has not answered with content since.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Refusals {
+pub struct SourceRefusals {
     /// One with the caller's credential.
     pub own: bool,
     /// One without credentials. No version of the file is public then.
@@ -136,15 +136,15 @@ pub struct Refusals {
 }
 
 /// A caller, with what the source has said about it.
-pub struct Applicant {
+pub struct CallerAccess {
     /// What it asks for.
     pub request: Arc<Fetch>,
     /// What identifies it to the source.
-    pub credential: Credential,
+    pub credential: CredentialHash,
     /// Its local user.
     pub uid: u32,
     decision: Decision,
-    refusals: Refusals,
+    refusals: SourceRefusals,
     /// The version that the source has given to this very caller.
     given: Option<VersionId>,
     /// The version about which the source was asked for this caller.
@@ -159,15 +159,15 @@ pub struct Applicant {
     disproved: Option<VersionId>,
 }
 
-impl Applicant {
+impl CallerAccess {
     /// A caller about whom nothing is known yet. `uid` is its local user.
-    pub const fn new(request: Arc<Fetch>, credential: Credential, uid: u32) -> Self {
+    pub const fn new(request: Arc<Fetch>, credential: CredentialHash, uid: u32) -> Self {
         Self {
             request,
             credential,
             uid,
             decision: Decision::Pending,
-            refusals: Refusals {
+            refusals: SourceRefusals {
                 own: false,
                 anonymous: false,
             },
@@ -189,11 +189,11 @@ impl Applicant {
 /// Everything that decides who may read what.
 #[derive(Default)]
 pub struct Access {
-    callers: BTreeMap<CallerId, Applicant>,
+    callers: BTreeMap<CallerId, CallerAccess>,
     /// A task without callers is listed only if there is something to remember.
     tasks: BTreeMap<TaskId, Box<Authorizations>>,
     /// Pairs of a shared task and a credential to which the source gives other content than that task holds.
-    private_tasks: BTreeSet<(TaskId, Credential)>,
+    private_tasks: BTreeSet<(TaskId, CredentialHash)>,
     /// The tasks whose URL redirects to a host-local one.
     redirected_here: BTreeSet<TaskId>,
     outputs: VecDeque<Output>,
@@ -206,7 +206,12 @@ impl Access {
     }
 
     /// Adds a caller. `owner` is the credential that the id of its task includes, if any.
-    pub fn enter(&mut self, caller: CallerId, applicant: Applicant, owner: Option<Credential>) {
+    pub fn enter(
+        &mut self,
+        caller: CallerId,
+        applicant: CallerAccess,
+        owner: Option<CredentialHash>,
+    ) {
         let known = self.tasks.entry(caller.task).or_default();
         known.owner = known.owner.or(owner);
         if applicant.credential.is_secret() {
@@ -312,7 +317,7 @@ impl Access {
     }
 
     /// Updates the refusals that stand against the callers of a task. Call it before a review or an answer.
-    pub fn set_refusals(&mut self, task: TaskId, of: impl Fn(&Fetch) -> Refusals) {
+    pub fn set_refusals(&mut self, task: TaskId, of: impl Fn(&Fetch) -> SourceRefusals) {
         for (_, applicant) in self.callers.range_mut(CallerId::all_of(task)) {
             if applicant.decision == Decision::Pending {
                 applicant.refusals = of(&applicant.request);
@@ -415,7 +420,11 @@ impl Access {
     }
 
     /// Picks the caller whose request is used to read the source. `meta` is the task's version, if known.
-    pub fn reader_of(&self, task: TaskId, meta: Option<&Meta>) -> Option<(CallerId, &Applicant)> {
+    pub fn reader_of(
+        &self,
+        task: TaskId,
+        meta: Option<&Meta>,
+    ) -> Option<(CallerId, &CallerAccess)> {
         self.reader_for(task, meta, None)
     }
 
@@ -425,16 +434,16 @@ impl Access {
         task: TaskId,
         meta: Option<&Meta>,
         lease: Option<u64>,
-    ) -> Option<(CallerId, &Applicant)> {
-        let has_claimed = |it: &Applicant| {
+    ) -> Option<(CallerId, &CallerAccess)> {
+        let has_claimed = |it: &CallerAccess| {
             let claim = it.request.claim().zip(lease);
             claim.is_some_and(|(claim, lease)| claim.response_for(lease).is_some())
         };
-        let may = |Applicant {
+        let may = |CallerAccess {
                        request,
                        is_refused,
                        ..
-                   }: &Applicant| {
+                   }: &CallerAccess| {
             // Another authority may serve different bytes under the same digest, so authorities are never mixed.
             let named = request.content.as_ref().zip(meta);
             request.source != SourcePolicy::Never
@@ -464,7 +473,7 @@ impl Access {
     }
 
     /// A caller, unless it has left.
-    pub fn applicant(&self, caller: CallerId) -> Option<&Applicant> {
+    pub fn applicant(&self, caller: CallerId) -> Option<&CallerAccess> {
         self.callers.get(&caller)
     }
 
@@ -472,13 +481,13 @@ impl Access {
     pub fn callers_of(
         &self,
         task: TaskId,
-    ) -> impl DoubleEndedIterator<Item = (CallerId, &Applicant)> {
+    ) -> impl DoubleEndedIterator<Item = (CallerId, &CallerAccess)> {
         let callers = self.callers.range(CallerId::all_of(task));
         callers.map(|(caller, applicant)| (*caller, applicant))
     }
 
     /// The credential that names a private task.
-    pub fn owner(&self, task: TaskId) -> Option<Credential> {
+    pub fn owner(&self, task: TaskId) -> Option<CredentialHash> {
         self.tasks.get(&task)?.owner
     }
 

@@ -3,7 +3,7 @@
 use dfnode_tracker::{Meta, TaskId};
 use tracing::info;
 
-use super::{Access, CallerId, Credential, Destination, Rejection, task_of};
+use super::{Access, CallerId, CredentialHash, Rejection, ReroutedTask, task_of};
 use crate::get::{GetError, GetRequest};
 
 /// Maximum number of private tasks that later callers are sent to directly.
@@ -13,13 +13,17 @@ const MAX_REDIRECTED_HERE: usize = 4096;
 
 impl Access {
     /// The credential that names a caller's private task, if the source is known to give it different content.
-    pub fn owner_of(&self, request: &GetRequest, credential: Credential) -> Option<Credential> {
+    pub fn owner_of(
+        &self,
+        request: &GetRequest,
+        credential: CredentialHash,
+    ) -> Option<CredentialHash> {
         if request.content.is_some() || self.private_tasks.is_empty() {
             return None;
         }
         let shared = task_of(request, None);
         let owners = [credential, credential.without_choice()];
-        let mut owners = owners.into_iter().map(Credential::as_owner);
+        let mut owners = owners.into_iter().map(CredentialHash::as_owner);
         owners.find(|owner| self.private_tasks.contains(&(shared, *owner)))
     }
 
@@ -57,7 +61,7 @@ impl Access {
         }
         self.redirected_here
             .insert(task_of(&applicant.request, None));
-        self.dismiss(caller, Rejection::Moved(Destination::ThisHost));
+        self.dismiss(caller, Rejection::Moved(ReroutedTask::ThisHost));
     }
 
     /// Moves a caller to the private task of its secrets, ignoring its other headers.
@@ -71,7 +75,7 @@ impl Access {
     pub(super) fn move_to_private_task(
         &mut self,
         caller: CallerId,
-        owner: Credential,
+        owner: CredentialHash,
         meta: Option<&Meta>,
     ) {
         let Some(applicant) = self.callers.get(&caller) else {
@@ -91,7 +95,7 @@ impl Access {
             }
             self.private_tasks
                 .insert((task_of(&applicant.request, None), owner.as_owner()));
-            Rejection::Moved(Destination::Private)
+            Rejection::Moved(ReroutedTask::Private)
         };
         self.dismiss(caller, why);
     }

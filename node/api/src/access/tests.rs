@@ -13,8 +13,9 @@ const ALICE: &[(&str, &str)] = &[("Authorization", "Bearer alice")];
 const BOB: &[(&str, &str)] = &[("Authorization", "Bearer bob")];
 const PUBLIC: bool = true;
 const PRIVATE: bool = false;
-const REFUSED: Answer = Answer::Failed(SourceFailure::Refused { status: 403 });
-const DOWN: Answer = Answer::Failed(SourceFailure::Transient {
+const REFUSED: AuthorizationAnswer =
+    AuthorizationAnswer::Failed(SourceFailure::Refused { status: 403 });
+const DOWN: AuthorizationAnswer = AuthorizationAnswer::Failed(SourceFailure::Transient {
     what: String::new(),
 });
 
@@ -40,8 +41,8 @@ fn request(headers: &[(&str, &str)]) -> Fetch {
     request
 }
 
-fn credential(request: &Fetch) -> Credential {
-    Credential::of(request, &[7; 32])
+fn credential(request: &Fetch) -> CredentialHash {
+    CredentialHash::of(request, &[7; 32])
 }
 
 fn meta(public: bool, etag: u8) -> Meta {
@@ -93,13 +94,13 @@ impl Scene {
         let uid = u32::try_from(self.last.number).unwrap();
         self.access.enter(
             self.last,
-            Applicant::new(Arc::new(request), credential, uid),
+            CallerAccess::new(Arc::new(request), credential, uid),
             owner,
         );
         self.review()
     }
 
-    fn answer(&mut self, answer: Answer) -> Is {
+    fn answer(&mut self, answer: AuthorizationAnswer) -> Is {
         self.access.handle_answer(
             self.now,
             self.last,
@@ -150,7 +151,7 @@ impl Scene {
     fn given_to_alice(seconds: u64) -> Self {
         let mut scene = Self::new(PRIVATE);
         scene.come(request(ALICE));
-        assert_eq!(scene.answer(Answer::Same), Is::Granted);
+        assert_eq!(scene.answer(AuthorizationAnswer::Same), Is::Granted);
         scene.now = scene.now + Duration::from_secs(seconds);
         scene
     }
@@ -168,7 +169,14 @@ fn the_sources_answer_decides() {
         (PRIVATE, BROWSER, [Granted, Moved, Moved, Failed, Failed]),
         (PRIVATE, ALICE, [Granted, Moved, Moved, Failed, Failed]),
     ] {
-        let found = [Answer::Same, Answer::Other, Answer::Varies, REFUSED, DOWN].map(|answer| {
+        let found = [
+            AuthorizationAnswer::Same,
+            AuthorizationAnswer::Other,
+            AuthorizationAnswer::Varies,
+            REFUSED,
+            DOWN,
+        ]
+        .map(|answer| {
             let mut scene = Scene::new(public);
             assert_eq!(scene.come(request(headers)), Is::Asked);
             scene.answer(answer)
@@ -188,7 +196,7 @@ fn an_idle_task_keeps_only_needed_authorizations() {
     ] {
         let mut scene = Scene::new(public);
         scene.come(request(headers));
-        scene.answer(Answer::Same);
+        scene.answer(AuthorizationAnswer::Same);
         scene.access.leave(scene.last);
         scene.access.trim(scene.last.task, Some(&scene.meta));
         assert_eq!(!scene.access.tasks.is_empty(), is_kept, "{headers:?}");
@@ -201,9 +209,9 @@ fn a_change_fails_nobody_in_their_own_task() {
     for headers in [ANONYMOUS, ALICE] {
         let mut scene = Scene::new(PRIVATE);
         scene.come(request(headers));
-        assert_eq!(scene.answer(Answer::Other), Is::Moved);
+        assert_eq!(scene.answer(AuthorizationAnswer::Other), Is::Moved);
         scene.come(request(headers));
-        scene.answer(Answer::Other);
+        scene.answer(AuthorizationAnswer::Other);
         let decision = &scene.access.applicant(scene.last).unwrap().decision;
         assert_eq!(*decision, Decision::Granted(scene.meta.version));
     }
@@ -267,12 +275,12 @@ fn only_content_gets_past_an_earlier_refusal() {
         (ALICE, true, false),
         (ALICE, false, true),
     ] {
-        let found = [Answer::Same, Answer::Other, DOWN].map(|answer| {
+        let found = [AuthorizationAnswer::Same, AuthorizationAnswer::Other, DOWN].map(|answer| {
             let mut scene = Scene::new(PUBLIC);
             scene.come(request(headers));
             scene
                 .access
-                .set_refusals(scene.last.task, |_| Refusals { own, anonymous });
+                .set_refusals(scene.last.task, |_| SourceRefusals { own, anonymous });
             scene.answer(answer)
         });
         assert_eq!(found, [Is::Granted, Is::Moved, Is::Failed], "{headers:?}");
@@ -283,7 +291,7 @@ fn only_content_gets_past_an_earlier_refusal() {
 fn an_answer_about_another_version_grants_nothing() {
     let mut scene = Scene::new(PRIVATE);
     scene.come(request(ALICE));
-    let earlier = (scene.meta.version, Answer::Same);
+    let earlier = (scene.meta.version, AuthorizationAnswer::Same);
     scene.meta = meta(PRIVATE, 6);
     scene
         .access
@@ -295,10 +303,10 @@ fn an_answer_about_another_version_grants_nothing() {
 fn a_caller_that_sees_a_newer_version_waits_for_it() {
     let mut scene = Scene::new(PRIVATE);
     scene.come(request(ALICE));
-    assert_eq!(scene.answer(Answer::Newer), Is::Revalidating);
+    assert_eq!(scene.answer(AuthorizationAnswer::Newer), Is::Revalidating);
     scene.meta = meta(PRIVATE, 6);
     assert_eq!(scene.review(), Is::Asked);
-    assert_eq!(scene.answer(Answer::Same), Is::Granted);
+    assert_eq!(scene.answer(AuthorizationAnswer::Same), Is::Granted);
 }
 
 #[test]
@@ -306,7 +314,7 @@ fn a_private_task_is_its_owners_alone() {
     let mut scene = Scene::new(PRIVATE);
     let shared = scene.last.task;
     scene.come(request(ALICE));
-    assert_eq!(scene.answer(Answer::Other), Is::Moved);
+    assert_eq!(scene.answer(AuthorizationAnswer::Other), Is::Moved);
     assert_eq!(scene.come(request(ALICE)), Is::Granted);
     assert_ne!(scene.last.task, shared);
     assert_eq!(
@@ -321,7 +329,7 @@ fn another_callers_single_response_is_not_shared() {
         let mut scene = Scene::new(PRIVATE);
         scene.meta.single = true;
         scene.come(request(headers));
-        assert_eq!(scene.answer(Answer::Other), expected);
+        assert_eq!(scene.answer(AuthorizationAnswer::Other), expected);
     }
 }
 
@@ -333,12 +341,12 @@ fn a_guest_needs_the_digest_and_a_proof() {
         request
     };
     for (has_matched, answer, expected, next_time) in [
-        (true, Answer::Same, Is::Granted, Is::Granted),
-        (true, Answer::Other, Is::Failed, Is::Proving),
+        (true, AuthorizationAnswer::Same, Is::Granted, Is::Granted),
+        (true, AuthorizationAnswer::Other, Is::Failed, Is::Proving),
         (true, REFUSED, Is::Failed, Is::Proving),
         (true, DOWN, Is::Moved, Is::Proving),
-        (false, Answer::Same, Is::Waiting, Is::Waiting),
-        (false, Answer::Other, Is::Waiting, Is::Proving),
+        (false, AuthorizationAnswer::Same, Is::Waiting, Is::Waiting),
+        (false, AuthorizationAnswer::Other, Is::Waiting, Is::Proving),
         (false, REFUSED, Is::Moved, Is::Proving),
         (false, DOWN, Is::Moved, Is::Proving),
     ] {
@@ -385,10 +393,10 @@ fn samples_that_differed_are_drawn_again() {
     let (mut scene, mut request) = (Scene::new(PUBLIC), request(ANONYMOUS));
     request.content = Some(ContentName::new(Digest::Sha256([1; 32]), &request.url));
     assert_eq!(scene.come(request), Is::Proving);
-    assert_eq!(scene.answer(Answer::Other), Is::Waiting);
+    assert_eq!(scene.answer(AuthorizationAnswer::Other), Is::Waiting);
     scene.has_matched = true;
     assert_eq!(scene.review(), Is::Proving);
-    assert_eq!(scene.answer(Answer::Same), Is::Granted);
+    assert_eq!(scene.answer(AuthorizationAnswer::Same), Is::Granted);
 }
 
 #[test]

@@ -33,12 +33,12 @@ pub struct DownloadSender {
 
 /// A look at a download, which does not keep it running.
 #[derive(Debug)]
-pub struct Watch {
+pub struct DownloadObserver {
     shared: Weak<Shared>,
     wait_reason: WaitReasonCell,
 }
 
-impl Watch {
+impl DownloadObserver {
     /// The facts so far, without a duration and an outcome. `None` once it has ended.
     pub fn so_far(&self) -> Option<DownloadResult> {
         let shared = self.shared.upgrade()?;
@@ -70,7 +70,7 @@ struct Shared {
     has_digest: AtomicBool,
     /// Whether the source is read for this caller alone, because the cache has no room.
     lacks_space: AtomicBool,
-    /// See [`Watch::has_started`].
+    /// See [`DownloadObserver::has_started`].
     has_started: AtomicBool,
     /// See [`Download::file_task`].
     file_task: OnceLock<TaskId>,
@@ -84,7 +84,7 @@ struct Shared {
     confirmation_age: OnceLock<Duration>,
     /// The pause because of which only peers are asked.
     pause: OnceLock<Pause>,
-    queue: Mutex<Queue>,
+    queue: Mutex<EventQueue>,
     ready: Notify,
     fetched: Notify,
     left: CancellationToken,
@@ -93,7 +93,7 @@ struct Shared {
 
 /// At most a restart, a start, one merged progress and an end.
 #[derive(Debug, Default)]
-struct Queue {
+struct EventQueue {
     events: VecDeque<Result<GetEvent, GetError>>,
     ended: bool,
     /// Whether the caller is still processing events that were forwarded to it.
@@ -143,8 +143,8 @@ impl Download {
 
     /// Lets others follow a download whose [end](Self::on_end) is recorded.
     #[doc(hidden)]
-    pub fn watch(&self) -> Watch {
-        Watch {
+    pub fn watch(&self) -> DownloadObserver {
+        DownloadObserver {
             shared: Arc::downgrade(&self.shared),
             wait_reason: self.wait_reason(),
         }
@@ -358,7 +358,7 @@ impl Drop for DownloadSender {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, EventQueue> {
         self.queue.lock()
     }
 
@@ -409,7 +409,7 @@ impl Shared {
     }
 }
 
-impl Queue {
+impl EventQueue {
     fn is_behind(&self) -> bool {
         self.held || !self.events.is_empty()
     }

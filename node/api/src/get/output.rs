@@ -23,10 +23,10 @@ const OUTPUTS: Metric = Metric::new(
 
 /// What a download's session and its caller's connection share about the output.
 #[derive(Debug, Default)]
-pub struct OutputSlot(Mutex<State>);
+pub struct OutputSlot(Mutex<OutputState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct OutputState {
     /// Whether the download has started. Only the first start invites the caller to offer a draft.
     has_started: bool,
     invitation: Option<DraftPermit>,
@@ -40,7 +40,7 @@ struct State {
     outcome: Option<(Metrics, Result<(), Fallback>)>,
 }
 
-impl State {
+impl OutputState {
     fn note(&mut self, new: Result<(), Fallback>) {
         if let Some((_, outcome)) = &mut self.outcome {
             *outcome = new;
@@ -63,7 +63,7 @@ impl State {
     }
 }
 
-impl Drop for State {
+impl Drop for OutputState {
     fn drop(&mut self) {
         if let Some((metrics, outcome)) = self.outcome.as_ref().filter(|_| self.is_asked) {
             let label = outcome.map_or_else(Fallback::label, |()| "written-once");

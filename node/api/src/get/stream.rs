@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::budget::Share;
+use dfnode_base::budget::BudgetShare;
 use dfnode_store::whole_digest::Hasher;
 use dfnode_tracker::{Digest, TaskId, VersionId, WaitReason};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -82,7 +82,7 @@ pub struct ByteStream {
     is_done: bool,
     /// The digest with which the download has ended.
     digest: Option<Digest>,
-    _share: Share,
+    _share: BudgetShare,
 }
 
 impl ByteStream {
@@ -117,7 +117,7 @@ impl ByteStream {
             lingers: false,
             is_done: false,
             digest: None,
-            _share: Share::take(),
+            _share: BudgetShare::take(),
         }
     }
 

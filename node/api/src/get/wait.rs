@@ -41,18 +41,18 @@ pub struct WaitReasonCell(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<WaitState>,
     retried: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct WaitState {
     reason: Option<WaitReason>,
     /// The source's behaviour, and when its silence was measured.
     source: Option<(SourceWait, Now)>,
     /// When the reason was last set.
     set_at: Option<Now>,
-    past: Waits,
+    past: WaitHistory,
     has_final_failure: bool,
     /// The end of the long pause that the last failed read asked for.
     paused_until: Option<Now>,
@@ -60,14 +60,14 @@ struct State {
 
 /// What a download has been through.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Waits {
+pub struct WaitHistory {
     /// How long it has waited for each reason.
     pub times: Vec<(WaitReason, Duration)>,
     /// Its last failed reads, each with its time in milliseconds since 1970.
     pub errors: Vec<(u64, String)>,
 }
 
-impl Waits {
+impl WaitHistory {
     /// Counts a wait.
     pub fn add(&mut self, reason: WaitReason, time: Duration) {
         match self.times.iter_mut().find(|(known, _)| *known == reason) {
@@ -110,7 +110,7 @@ impl WaitReasonCell {
 
     /// What the download has waited for so far.
     #[doc(hidden)]
-    pub fn waits(&self) -> Waits {
+    pub fn waits(&self) -> WaitHistory {
         let state = self.0.state.lock();
         let mut waits = state.past.clone();
         if let Some((reason, since)) = state.reason.zip(state.set_at) {

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use dfnode_credentials::User;
-use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap, Wait};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap, OutageTimeout};
 use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_source::{Entry, Page, normalize, secrets};
 use dfnode_tracker::SourceFailure;
@@ -220,7 +220,10 @@ impl HubChoice<'_> {
             file.endpoint.clone_from(&self.upstream.endpoint);
         }
         // A mirror may fetch a whole file before it answers.
-        self.probe(Wait::BRIEF).find_withheld(&files).await.ok()?
+        self.probe(OutageTimeout::BRIEF)
+            .find_withheld(&files)
+            .await
+            .ok()?
     }
 
     /// Whether the model comes from the vendor. Unless something is known to be `withheld`, the upstream is asked.
@@ -269,7 +272,7 @@ impl HubChoice<'_> {
     }
 
     async fn upstream_gives_all(&self) -> bool {
-        let probe = self.probe(Wait::BRIEF);
+        let probe = self.probe(OutageTimeout::BRIEF);
         let Ok(Listing::Shown(page)) = probe.list(&top_of(&self.upstream)).await else {
             return false;
         };
@@ -279,7 +282,7 @@ impl HubChoice<'_> {
 
     /// Applies the rule to a name without a pin. Returns `None` if a hub is down, or the upstream withholds nothing.
     async fn compare_hubs(&self, withheld: Option<&WithheldFile>) -> Option<bool> {
-        let probe = self.probe(Wait::PATIENT);
+        let probe = self.probe(OutageTimeout::PATIENT);
         let page = match probe.list(&top_of(&self.upstream)).await.ok()? {
             Listing::Shown(page) => page,
             Listing::Refused if self.is_mirror => return self.vendor_agrees(None, "").await.ok(),
@@ -317,7 +320,7 @@ impl HubChoice<'_> {
 
     /// Whether the vendor has what the upstream has `shown`, and wants a login too. It is first asked for `path`.
     async fn vendor_agrees(&self, shown: Option<&Page>, path: &str) -> Result<bool, HubDown> {
-        let probe = self.probe(Wait::PATIENT);
+        let probe = self.probe(OutageTimeout::PATIENT);
         let page = match probe.list(&top_of(&self.vendor)).await? {
             Listing::Shown(page) => page,
             Listing::Refused => return Ok(self.is_mirror),
@@ -347,7 +350,7 @@ impl HubChoice<'_> {
         })
     }
 
-    const fn probe(&self, wait: Wait) -> Probe<'_> {
+    const fn probe(&self, wait: OutageTimeout) -> Probe<'_> {
         Probe {
             source: &self.sources.source,
             caller: &self.request,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dfnode_http::{AUTHORIZATION_TTL, Wait};
-use dfnode_source::hubs::{HubPath, Question};
+use dfnode_http::{AUTHORIZATION_TTL, OutageTimeout};
+use dfnode_source::hubs::{FileQuery, HubPath};
 use dfnode_source::{Entry, Page, ReadRequest, Source};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::join_all;
@@ -13,7 +13,7 @@ use crate::get::Fetch;
 
 /// How many files are asked for at once, after the hub has given the first.
 const PARALLEL_QUESTIONS: usize = 16;
-const QUESTION: Question = Question {
+const QUESTION: FileQuery = FileQuery {
     max_age: AUTHORIZATION_TTL,
     wants_details: false,
 };
@@ -41,7 +41,7 @@ pub struct WithheldFile {
 pub(super) struct Probe<'a> {
     pub(super) source: &'a Source,
     pub(super) caller: &'a Fetch,
-    pub(super) wait: Wait,
+    pub(super) wait: OutageTimeout,
 }
 
 impl Probe<'_> {

@@ -28,26 +28,26 @@ use url::form_urlencoded;
 
 use crate::actor::Actor;
 use crate::error::Error;
-use crate::handler_state::Parts;
+use crate::handler_state::HandlerState;
 
 const MAX_BODY_BYTES: usize = 256 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Error>>;
 type Handler = dyn Fn(AuthorizedRequest) -> ResponseFuture + Send + Sync;
-type JsonHandler = dyn Fn(&Parts, Actor, Value) -> Result<BoxFuture<'static, Result<Value, Error>>, Error>
+type JsonHandler = dyn Fn(&HandlerState, Actor, Value) -> Result<BoxFuture<'static, Result<Value, Error>>, Error>
     + Send
     + Sync;
 
 /// A request whose sender has the right of its row.
 pub(crate) struct AuthorizedRequest {
-    parts: Arc<Parts>,
+    parts: Arc<HandlerState>,
     actor: Actor,
     call: HttpCall,
 }
 
 /// Makes a row check the method and the token of a request, and pass it to `handler`.
-pub(crate) fn serve(mut row: Row, parts: &Weak<Parts>, handler: Box<Handler>) -> Row {
+pub(crate) fn serve(mut row: Row, parts: &Weak<HandlerState>, handler: Box<Handler>) -> Row {
     let weak = Weak::clone(parts);
     row.takes_key = true;
     row.responder = Some(Box::new(move |row, call| {
@@ -70,7 +70,7 @@ pub(crate) fn serve(mut row: Row, parts: &Weak<Parts>, handler: Box<Handler>) ->
 }
 
 /// Like [`serve`], for a request and a reply in JSON.
-pub(crate) fn serve_json(row: Row, parts: &Weak<Parts>, start: Arc<JsonHandler>) -> Row {
+pub(crate) fn serve_json(row: Row, parts: &Weak<HandlerState>, start: Arc<JsonHandler>) -> Row {
     let handler = move |AuthorizedRequest { parts, actor, call }| -> ResponseFuture {
         let start = Arc::clone(&start);
         Box::pin(async move {
@@ -88,7 +88,7 @@ pub(crate) fn send_content(
     Box::pin(async move { parts.children.respond(&actor, &head).await })
 }
 
-fn admit(row: &Row, parts: Arc<Parts>, call: HttpCall) -> Result<AuthorizedRequest, Error> {
+fn admit(row: &Row, parts: Arc<HandlerState>, call: HttpCall) -> Result<AuthorizedRequest, Error> {
     let headers = call.request.headers();
     let actor = if row.right == Right::View && !headers.contains_key(AUTHORIZATION) {
         Actor::anonymous(call.client.addr)

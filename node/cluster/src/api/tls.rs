@@ -23,7 +23,7 @@ pub type StatusTls = Arc<ServerConfig>;
 type Times = [Option<SystemTime>; 2];
 
 #[derive(Debug)]
-struct Files {
+struct CertificateFiles {
     /// The certificates, then the key.
     paths: [PathBuf; 2],
     loaded: Mutex<(Times, Arc<CertifiedKey>)>,
@@ -40,11 +40,9 @@ pub fn status_tls(certificate: &Path, key: &Path) -> Result<StatusTls, String> {
     let builder = builder
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
-    Ok(Arc::new(
-        builder
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(Files { paths, loaded })),
-    ))
+    Ok(Arc::new(builder.with_no_client_auth().with_cert_resolver(
+        Arc::new(CertificateFiles { paths, loaded }),
+    )))
 }
 
 fn times_of(paths: &[PathBuf; 2]) -> Times {
@@ -80,7 +78,7 @@ fn load([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey>, String> 
     })
 }
 
-impl ResolvesServerCert for Files {
+impl ResolvesServerCert for CertificateFiles {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let (mut loaded, times) = (self.loaded.lock(), times_of(&self.paths));
         if std::mem::replace(&mut loaded.0, times) != times {

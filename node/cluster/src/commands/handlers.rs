@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::actor::Actor;
 use crate::api::{self, AuthorizedRequest, ResponseFuture, openapi};
 use crate::error::Error;
-use crate::handler_state::{Part, Parts};
+use crate::handler_state::{FromHandlerState, HandlerState};
 
 type Running<R> = BoxFuture<'static, Result<R, Error>>;
 
@@ -35,9 +35,9 @@ pub struct WithKey<C> {
 }
 
 /// A command, which may bring a key over the control socket or a token over HTTP.
-pub(super) fn with_key<P: Part, C, R, F>(
+pub(super) fn with_key<P: FromHandlerState, C, R, F>(
     row: Row,
-    parts: &Weak<Parts>,
+    parts: &Weak<HandlerState>,
     handler: fn(Arc<P>, Actor, C) -> F,
 ) -> Row
 where
@@ -57,9 +57,9 @@ where
 }
 
 /// An operation for which the principal alone counts.
-pub(super) fn without_key<P: Part, O: Operation, F>(
+pub(super) fn without_key<P: FromHandlerState, O: Operation, F>(
     row: Row,
-    parts: &Weak<Parts>,
+    parts: &Weak<HandlerState>,
     handler: fn(Arc<P>, Principal, O) -> F,
 ) -> Row
 where
@@ -70,9 +70,9 @@ where
 }
 
 /// A route whose request and reply are JSON.
-pub(super) fn http_only<P: Part, C, R, F>(
+pub(super) fn http_only<P: FromHandlerState, C, R, F>(
     mut row: Row,
-    parts: &Weak<Parts>,
+    parts: &Weak<HandlerState>,
     handler: fn(Arc<P>, Actor, C) -> F,
 ) -> Row
 where
@@ -87,7 +87,7 @@ where
             generator.subschema_for::<R>(),
         )
     });
-    let start = move |parts: &Parts, actor, request| {
+    let start = move |parts: &HandlerState, actor, request| {
         let request = serde_json::from_value(request)?;
         Ok(as_json(handler(P::of(parts), actor, request).boxed()))
     };
@@ -97,7 +97,7 @@ where
 /// The route that sends bytes to a child cluster.
 pub(super) fn for_children(
     mut row: Row,
-    parts: &Weak<Parts>,
+    parts: &Weak<HandlerState>,
     handler: fn(AuthorizedRequest) -> ResponseFuture,
 ) -> Row {
     row.describe = Some(|_, _| crate::parent::describe());
@@ -105,7 +105,7 @@ pub(super) fn for_children(
 }
 
 /// The route that describes `rows` to anybody, whatever the method.
-pub(super) fn description(mut row: Row, parts: &Weak<Parts>, rows: fn() -> Vec<Row>) -> Row {
+pub(super) fn description(mut row: Row, parts: &Weak<HandlerState>, rows: fn() -> Vec<Row>) -> Row {
     let weak = Weak::clone(parts);
     row.responder = Some(Box::new(move |_, _| {
         weak.upgrade()?;
@@ -115,7 +115,7 @@ pub(super) fn description(mut row: Row, parts: &Weak<Parts>, rows: fn() -> Vec<R
     row
 }
 
-fn running(parts: &Weak<Parts>) -> Result<Arc<Parts>, OpError> {
+fn running(parts: &Weak<HandlerState>) -> Result<Arc<HandlerState>, OpError> {
     let parts = parts
         .upgrade()
         .filter(|parts| !parts.record.cx.stop.is_cancelled());

@@ -21,7 +21,7 @@ use std::time::Duration;
 use dfnode_node::hooks::OfferedVersion;
 use dfnode_node::ops::row::Row;
 use dfnode_node::ops::{Removed, own_rows};
-use dfnode_record::Page;
+use dfnode_record::PullReply;
 use dfnode_source::parent::protocol::ROUTE as CONTENT_PATH;
 use dfnode_view::Summary;
 use dfnode_view::problems::Problem;
@@ -42,7 +42,7 @@ use self::view::{
 };
 use crate::api::{self, harbor, openapi};
 use crate::error::Error;
-use crate::handler_state::Parts;
+use crate::handler_state::HandlerState;
 use crate::jobs::{
     self, CancelJob, Has, HasReply, HostJobState, JobView, JobsHere, ListJobs, ReadClock,
     ServePinnedVersion, ShowJob, StartJob, TryLogin,
@@ -59,7 +59,7 @@ use crate::shares::{
     self, CheckImage, FindShare, ListShares, OfferFile, OfferedFile, Publish, Published,
     ShareVersion, ShareView, Unshare,
 };
-use crate::view::{Summarize, summarize};
+use crate::view::{SummaryRequest, summarize};
 use crate::volumes::{self, ListVolumes, PrepareVolume, ReleaseVolume, VolumeState};
 
 type Reply<T> = Result<T, Error>;
@@ -67,7 +67,7 @@ type Reply<T> = Result<T, Error>;
 // Other releases read these names and the JSON of these types, so a released row never changes. Over HTTP, `Use` needs a
 // viewer's token and `View` needs none.
 dfnode_node::operations! {
-    pub(crate) fn rows(Weak<Parts>);
+    pub(crate) fn rows(Weak<HandlerState>);
 
     handlers::with_key {
         "start-job":      WithKey<StartJob>        => Reply<JobView>,           OperatorRole, jobs::start_job, POST "/api/v1/jobs";
@@ -112,14 +112,14 @@ dfnode_node::operations! {
         "obey-entry":   ObeyEntry       => Outcome,             Member, report::obey;
         "obey-setting": ObeySetting     => HostEffect,          Member, setting_effect::obey;
         "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
-        "pull-record":  PullRecord      => Page,                Member, sync::page;
+        "pull-record":  PullRecord      => PullReply,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "pull-labels":  PullLabels      => Vec<Arc<LabelSet>>,  Member, label_sync::sets;
         "offer-version": ServePinnedVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
         "jobs-here":    JobsHere        => BTreeMap<u32, HostJobState>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;
-        "summarize":    Summarize       => Summary,             Member, summarize;
+        "summarize":    SummaryRequest       => Summary,             Member, summarize;
 
         "prepare-volume": PrepareVolume => VolumeState,  Manage, volumes::prepare;
         "release-volume": ReleaseVolume => (),           Manage, volumes::release;

@@ -8,7 +8,7 @@ use dfnode_base::ambient::{random_bytes, unix_millis};
 use dfnode_content::Target;
 use dfnode_node::get::{RemoveError, RemoveOutcome, TaskName};
 use dfnode_node::ops::{HostReply, OpError, Principal, Removed};
-use dfnode_record::{Draft, Entry};
+use dfnode_record::{Entry, UnsignedEntry};
 use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use schemars::JsonSchema;
@@ -212,7 +212,7 @@ async fn sign(record: &RecordStore, actor: &Actor, removal: Removal) -> Result<A
     let until = u64::try_from(LIFETIME.as_millis())
         .ok()
         .map(|it| unix_millis() + it);
-    let draft = Draft {
+    let draft = UnsignedEntry {
         until,
         ..draft(key, Some(&removal))?
     };

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::setting_effect::ask_all;
 pub use super::setting_effect::{SettingEffect, SettingException};
 use crate::actor::Actor;
-pub use crate::entries::setting::{ClusterSettings, Followed, Obstacle, SettingView, for_zone};
+pub use crate::entries::setting::{
+    AppliedSetting, ClusterSettings, NotAppliedReason, SettingView, for_zone,
+};
 use crate::entries::setting::{all, key_of, place};
 use crate::entries::{draft, owner};
 use crate::error::Error;

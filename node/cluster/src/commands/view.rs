@@ -23,7 +23,7 @@ use serde_json::Value;
 use crate::actor::Actor;
 use crate::entries::job::bytes_of;
 use crate::error::Error;
-use crate::view::{Asker, View, members, problems};
+use crate::view::{View, Viewer, members, problems};
 
 const DEFAULT_ROWS: usize = 50;
 /// The limit on the downloads that are named beside the one that is explained.
@@ -117,7 +117,7 @@ pub(crate) async fn problems(
     actor: Actor,
     _: ListProblems,
 ) -> Result<Vec<Problem>, Error> {
-    let asker = Asker::new(view, actor)?;
+    let asker = Viewer::new(view, actor)?;
     Ok(problems::here(&asker.view, asker.who()).await)
 }
 
@@ -126,7 +126,7 @@ pub(crate) async fn overview(
     actor: Actor,
     request: ShowCluster,
 ) -> Result<Overview, Error> {
-    let (asker, span) = (Asker::new(view, actor)?, request.span);
+    let (asker, span) = (Viewer::new(view, actor)?, request.span);
     let first_step = span.first_step(unix_millis());
     let gathered = asker
         .ask(Question::Overview { span, first_step }, None, TIME_LIMIT)
@@ -211,7 +211,7 @@ pub(crate) async fn hosts(
         .iter()
         .filter_map(|host| host.peer.parse().ok())
         .collect();
-    let gathered = Asker::new(view, actor)?
+    let gathered = Viewer::new(view, actor)?
         .ask(Question::Loads, Some(only), TIME_LIMIT)
         .await;
     let mut loads = BTreeMap::from_iter(gathered.summary.loads);
@@ -283,7 +283,7 @@ pub(crate) async fn content(
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
     };
     let roster = view.members.roster();
-    let gathered = Asker::new(view, actor)?
+    let gathered = Viewer::new(view, actor)?
         .ask(Question::Content(query), only, TIME_LIMIT)
         .await;
     let (mut content, next, private) = gathered.summary.content.finish();
@@ -312,7 +312,7 @@ pub(crate) async fn downloads(
         limit: request.limit.unwrap_or(DEFAULT_ROWS),
         within: within.clone(),
     };
-    let mut gathered = Asker::new(view, actor)?
+    let mut gathered = Viewer::new(view, actor)?
         .ask(question, None, TIME_LIMIT)
         .await;
     // An older member lists all its downloads.
@@ -342,7 +342,7 @@ pub(crate) async fn explain(
     );
     let is_chosen = chosen.is_some();
     let first = chosen.transpose()?.unwrap_or_else(|| vec![me]);
-    let (asker, name) = (Asker::new(view, actor)?, searchable(&request.name));
+    let (asker, name) = (Viewer::new(view, actor)?, searchable(&request.name));
     let unknown = || {
         Error::NotFound(format!(
             "no host remembers a download of {name} that you may see; `dfnode top` lists the last ones, and `dfnode ls --all` what is cached; if a download is private or its source has sent no content, ask as its user on its host, or with a viewer's --access-key; a busy host may not have answered in time"

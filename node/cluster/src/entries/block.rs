@@ -191,7 +191,7 @@ pub(super) fn describe(entry: &Entry) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_record::{Draft, SecretKey};
+    use dfnode_record::{SecretKey, UnsignedEntry};
 
     use super::*;
 
@@ -199,11 +199,11 @@ mod tests {
     fn an_older_release_ends_only_what_it_may() {
         let sign = |key, by, reason: Option<&str>| {
             let value = serde_json::json!({"rule": "h", "reason": reason});
-            let draft = Draft {
+            let draft = UnsignedEntry {
                 key,
                 value: Some(value.to_string()),
                 via: owner::mark(by, "user 0"),
-                ..Draft::default()
+                ..UnsignedEntry::default()
             };
             draft.sign(&SecretKey::from_bytes([1; 32]))
         };

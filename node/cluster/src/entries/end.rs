@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dfnode_record::{Draft, Entry, Record, SHARE_PREFIX};
+use dfnode_record::{Entry, Record, SHARE_PREFIX, UnsignedEntry};
 
 use super::share::{KEPT_VERSIONS, Share, among, in_effect};
 
@@ -24,7 +24,7 @@ pub(crate) fn of_dropped(
     record: &Record,
     unix_ms: u64,
     takes: impl Fn(&Entry, &Share) -> bool,
-) -> Vec<Draft> {
+) -> Vec<UnsignedEntry> {
     let kept: BTreeSet<_> = in_effect(record, unix_ms)
         .iter()
         .map(|(_, it)| it.id)

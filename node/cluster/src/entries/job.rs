@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use super::files::{File, Files, bytes_of};
 use super::list::{FILES, List, ListId, Lists, NOTES};
 use super::share::{Share, in_effect};
-pub(crate) use super::spec::{Selector, Spec, Variant};
+pub(crate) use super::spec::{ContentVariant, HostSelector, Spec};
 use crate::error::printable;
 
 pub(crate) const PREFIX: &str = dfnode_record::JOB_PREFIX;
@@ -67,12 +67,12 @@ pub(crate) struct SourceProgress {
     /// Why the job has failed.
     pub(crate) error: Option<String>,
     /// The end of a preheat.
-    pub(crate) end: Option<End>,
+    pub(crate) end: Option<JobResult>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct End {
+pub(crate) struct JobResult {
     pub(crate) unix_ms: u64,
     pub(crate) wanted: usize,
     pub(crate) ready: usize,
@@ -355,7 +355,7 @@ impl Job {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_record::{Draft, SecretKey, Signer as _};
+    use dfnode_record::{SecretKey, Signer as _, UnsignedEntry};
 
     use super::*;
 
@@ -380,11 +380,11 @@ mod tests {
                 format!(r#"[["{a}","{b}",4,"http://h/a"]]"#),
             ),
         ] {
-            let draft = Draft {
+            let draft = UnsignedEntry {
                 key: name.to_owned(),
                 value: Some(value),
                 delegate: Some(key.public()),
-                ..Draft::default()
+                ..UnsignedEntry::default()
             };
             entries.push(draft.sign(&key));
         }

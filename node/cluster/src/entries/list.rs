@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dfnode_node::hooks::JobNote;
-use dfnode_record::{Draft, MAX_VALUE_BYTES, child_key};
+use dfnode_record::{MAX_VALUE_BYTES, UnsignedEntry, child_key};
 use serde::{Deserialize, Serialize};
 
 use super::files::{File, Files};
@@ -106,12 +106,12 @@ pub(crate) fn drafts<T: Serialize>(
     kind: &str,
     first: usize,
     items: &[T],
-) -> impl Iterator<Item = Draft> {
+) -> impl Iterator<Item = UnsignedEntry> {
     let lists = (first..).zip(divide(items, MAX_VALUE_BYTES));
-    lists.map(move |(number, list)| Draft {
+    lists.map(move |(number, list)| UnsignedEntry {
         key: child_key(job, &format!("{kind}{number:06}")),
         value: serde_json::to_string(list).ok(),
-        ..Draft::default()
+        ..UnsignedEntry::default()
     })
 }
 
@@ -134,14 +134,14 @@ fn divide<T: Serialize>(mut items: &[T], limit: usize) -> impl Iterator<Item = &
 }
 
 /// Puts a list together, from its last page back to its first, or to a list that is known.
-pub(crate) struct Reader {
+pub(crate) struct ListAssembler {
     id: ListId,
     known: Option<Arc<List>>,
     next: Option<ListId>,
     pages: Vec<(String, Page)>,
 }
 
-impl Reader {
+impl ListAssembler {
     pub(crate) fn new(id: ListId, known: Option<Arc<List>>) -> Self {
         Self {
             next: Some(id.clone()),
@@ -223,7 +223,7 @@ mod tests {
         (mut texts, id): (Vec<String>, Option<ListId>),
         known: Option<Arc<List>>,
     ) -> Option<Arc<List>> {
-        let mut reader = Reader::new(id?, known);
+        let mut reader = ListAssembler::new(id?, known);
         while reader.wanted().is_some() {
             reader.take(&texts.pop()?)?;
         }

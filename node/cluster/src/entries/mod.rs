@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_record::{Draft, Entry, GRANT_PREFIX, Grant, SHARE_PREFIX};
+use dfnode_record::{Entry, GRANT_PREFIX, Grant, SHARE_PREFIX, UnsignedEntry};
 use serde::Serialize;
 
 use crate::error::Error;
@@ -25,12 +25,12 @@ use crate::error::Error;
 const MAX_LEAD: Duration = Duration::from_hours(24);
 
 /// The draft that gives a key this value, or deletes it.
-pub(crate) fn draft(key: String, value: Option<&impl Serialize>) -> Result<Draft, Error> {
+pub(crate) fn draft(key: String, value: Option<&impl Serialize>) -> Result<UnsignedEntry, Error> {
     let value = value.map(serde_json::to_string).transpose()?;
-    Ok(Draft {
+    Ok(UnsignedEntry {
         key,
         value,
-        ..Draft::default()
+        ..UnsignedEntry::default()
     })
 }
 
@@ -80,8 +80,8 @@ pub(crate) fn is_worth_adopting(entry: &Entry) -> bool {
 
 /// Drafts with the same values as `entries`. Each number grows by only one, so that a later write on the other side of
 /// a partition still wins.
-pub(crate) fn resigned<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Draft> {
-    let again = |entry: &Arc<Entry>| Draft {
+pub(crate) fn resigned<'a>(entries: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<UnsignedEntry> {
+    let again = |entry: &Arc<Entry>| UnsignedEntry {
         number: entry.body.number + 1,
         ..entry.body.clone()
     };

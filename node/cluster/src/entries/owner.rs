@@ -2,7 +2,7 @@
 //!
 //! Every release replaces `via` when a person writes the same key, so that entry is then theirs.
 
-use dfnode_record::Draft;
+use dfnode_record::UnsignedEntry;
 
 const START: &str = "apply ";
 const END: &str = " by ";
@@ -13,12 +13,12 @@ pub(crate) fn mark(owner: Option<&str>, via: &str) -> String {
 }
 
 /// The owner of an entry. One that was made by hand has none.
-pub(crate) fn of(entry: &Draft) -> Option<&str> {
+pub(crate) fn of(entry: &UnsignedEntry) -> Option<&str> {
     Some(entry.via.strip_prefix(START)?.split_once(END)?.0)
 }
 
 /// An entry's `via` without its owner.
-pub(crate) fn plain_via(entry: &Draft) -> &str {
+pub(crate) fn plain_via(entry: &UnsignedEntry) -> &str {
     let marked = entry
         .via
         .strip_prefix(START)
@@ -27,7 +27,7 @@ pub(crate) fn plain_via(entry: &Draft) -> &str {
 }
 
 /// What to tell a person who ends this entry by hand.
-pub(crate) fn reminder(entry: &Draft) -> Option<String> {
+pub(crate) fn reminder(entry: &UnsignedEntry) -> Option<String> {
     let owner = of(entry)?;
     Some(format!(
         "`dfnode apply` made it for {owner}, and makes it again unless you remove it from that file or the chart's values"

@@ -29,16 +29,16 @@ pub struct SettingView {
 
 /// What a host has made of a setting of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Followed {
+pub struct AppliedSetting {
     /// The setting.
     pub setting: SettingView,
     /// Why its value is not in effect there.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<NotAppliedReason>,
 }
 
 /// Why a host does not use a value of the cluster. It prints as the end of a sentence about the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum NotAppliedReason {
     /// The host sets another value itself.
     Own {
         /// The flag, variable or file that has it.
@@ -51,7 +51,7 @@ pub enum Obstacle {
     },
 }
 
-impl fmt::Display for Obstacle {
+impl fmt::Display for NotAppliedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Own { origin } => write!(f, "overrides it with its own value from {origin}"),

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::policy::{Blocked, Policy};
-use dfnode_record::{Draft, Entry, PublicKey, Record, SHARE_PREFIX, shares_of};
-use dfnode_source::share::{Address, Label, Name, Target};
+use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX, UnsignedEntry, shares_of};
+use dfnode_source::share::{Address, Name, Target, VersionLabel};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::job::{Selector, Spec};
+use super::job::{HostSelector, Spec};
 use crate::error::printable;
 
 /// The limit on the copies that a user may ask for. An operator can pin a share on more hosts.
@@ -46,7 +46,7 @@ pub(crate) struct Share {
     pub(crate) is_secret: bool,
     pub(crate) name: Option<Name>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) label: Option<Label>,
+    pub(crate) label: Option<VersionLabel>,
     pub(crate) owner: Owner,
     /// Whoever has the secret of this key acts for the owner, on any host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -109,12 +109,12 @@ impl Share {
     }
 
     /// The draft that ends it. Its number outranks this share's `entry`, but no later share under the same key.
-    pub(crate) fn end(&self, entry: &Entry) -> Draft {
-        Draft {
+    pub(crate) fn end(&self, entry: &Entry) -> UnsignedEntry {
+        UnsignedEntry {
             key: entry.body.key.clone(),
             number: entry.body.number + 1,
             until: entry.body.until.map(|until| until.max(self.until())),
-            ..Draft::default()
+            ..UnsignedEntry::default()
         }
     }
 
@@ -165,9 +165,9 @@ impl Share {
                 .chain(self.labelled_url().map(String::from))
                 .collect(),
             is_pin: true,
-            hosts: Selector {
+            hosts: HostSelector {
                 count: Some(1 + self.replicas.min(MAX_REPLICAS)),
-                ..Selector::default()
+                ..HostSelector::default()
             },
             created: self.created,
             share: Some(Box::new(self)),
@@ -339,11 +339,11 @@ mod tests {
                 "ab".repeat(32),
                 since % 10
             );
-            let draft = Draft {
+            let draft = UnsignedEntry {
                 key: format!("{}{slot}", shares_of(&host)),
                 value: Some(value),
                 until: Some(99),
-                ..Draft::default()
+                ..UnsignedEntry::default()
             };
             assert_eq!(record.apply(0, vec![draft.sign(&HOST)]).refused, []);
         }

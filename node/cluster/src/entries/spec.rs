@@ -25,7 +25,7 @@ pub(crate) struct Spec {
     pub(crate) typed: Vec<String>,
     /// What else selects the content of each name. The last one stands for all further names. Release 2059bc71 writes none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) variants: Vec<Variant>,
+    pub(crate) variants: Vec<ContentVariant>,
     /// The upstream hub's repositories instead of which it has taken the vendor's. Releases up to 0.5.0 write none.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) bypassed: BTreeSet<RepositoryId>,
@@ -41,7 +41,7 @@ pub(crate) struct Spec {
     /// Whether it is a pin that was made without any credential. Releases up to 0.3.0 do not say.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_public: bool,
-    pub(crate) hosts: Selector,
+    pub(crate) hosts: HostSelector,
     /// In milliseconds since 1970.
     pub(crate) created: u64,
     /// When the newest member was set up, if its clock puts that after `created`.
@@ -63,7 +63,7 @@ pub(crate) struct Spec {
 /// What selects the content of a name, although the name does not show it. Each field is a hash, or empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Variant {
+pub(crate) struct ContentVariant {
     /// The query without its signature, the version of an object, and the end of a long name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) rest: String,
@@ -78,7 +78,7 @@ pub(crate) struct Variant {
 /// Which hosts hold the files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Selector {
+pub(crate) struct HostSelector {
     /// So many of the matching hosts, or all.
     pub(crate) count: Option<usize>,
     /// Whether the count is for each zone.
@@ -99,14 +99,14 @@ impl Spec {
     }
 
     /// Each name with its variant, if that is known.
-    pub(crate) fn with_variants(&self) -> impl Iterator<Item = (&String, Option<&Variant>)> {
+    pub(crate) fn with_variants(&self) -> impl Iterator<Item = (&String, Option<&ContentVariant>)> {
         let variant = |at: usize| self.variants.get(at).or_else(|| self.variants.last());
         let names = self.names.iter().enumerate();
         names.map(move |(at, name)| (name, variant(at)))
     }
 
     /// Gives each name its variant.
-    pub(crate) fn set_variants(&mut self, mut variants: Vec<Variant>) {
+    pub(crate) fn set_variants(&mut self, mut variants: Vec<ContentVariant>) {
         while matches!(&variants[..], [.., one, other] if one == other) {
             variants.pop();
         }
@@ -123,7 +123,7 @@ impl Spec {
     }
 }
 
-impl fmt::Display for Selector {
+impl fmt::Display for HostSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut words = vec![match self.count {
             Some(1) => "1 host".to_owned(),

@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
 use super::status::view::{JobState, JobView};
-use crate::entries::job::{AllJobs, End, Job, PREFIX, SourceProgress, Spec};
+use crate::entries::job::{AllJobs, Job, JobResult, PREFIX, SourceProgress, Spec};
 use crate::entries::share::Share;
 
 /// If all is read and the hosts gain nothing for this long, a preheat fails and a pin counts as short. That is enough for
@@ -30,7 +30,7 @@ pub(super) fn of_preheat(
     let shortfall = (view.state != JobState::Ready).then(|| view.shortfall());
     (view.state != JobState::Running || idle > STALL_TIMEOUT).then(|| SourceProgress {
         error: view.error.or(shortfall),
-        end: Some(End {
+        end: Some(JobResult {
             unix_ms,
             wanted: view.wanted,
             ready: view.ready,
@@ -109,7 +109,7 @@ pub(crate) fn unwanted_files(
 mod tests {
     use super::*;
     use crate::jobs::placement::place;
-    use crate::jobs::status::progress::{HostJobState, Problem, Survey};
+    use crate::jobs::status::progress::{HostJobState, HostReports, Problem};
     use crate::members::roster::{Roster, example};
 
     #[test]
@@ -125,7 +125,7 @@ mod tests {
             (false, None, STALL_TIMEOUT * 2, Some(stalled)),
             (false, Some(Problem::NoCopy), Duration::ZERO, Some(lost)),
         ] {
-            let mut survey = Survey::default();
+            let mut survey = HostReports::default();
             let here = HostJobState {
                 is_ready,
                 problem,
@@ -145,7 +145,13 @@ mod tests {
         let placement = place(job.id, &job.spec, job.asking_host, &roster, now);
         for is_listed in [true, false] {
             job.is_listed = is_listed;
-            let view = JobView::of(&job, String::new(), &roster, &placement, &Survey::default());
+            let view = JobView::of(
+                &job,
+                String::new(),
+                &roster,
+                &placement,
+                &HostReports::default(),
+            );
             assert_eq!(view.state, JobState::Running);
             assert_eq!(view.error.is_none(), is_listed);
         }
@@ -158,7 +164,7 @@ mod tests {
         let placement = place(job.id, &job.spec, job.asking_host, &roster, now);
         let silent = Some(Problem::Other("does not answer".to_owned()));
         for (problem, limit) in [(None, STALL_TIMEOUT), (silent, PROBLEM_TIMEOUT)] {
-            let mut survey = Survey::default();
+            let mut survey = HostReports::default();
             let stalled = [(0, 1), (1, 1), (2, 1), (3, 2)].map(|(step, bytes)| {
                 let here = HostJobState {
                     bytes,

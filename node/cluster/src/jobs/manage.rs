@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::Target;
-use dfnode_record::{Draft, PREHEATER_IDS};
+use dfnode_record::{PREHEATER_IDS, UnsignedEntry};
 use dfnode_view::{counted, size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::names::{NameQuery, Relation, named};
+use super::names::{NameMatch, NameQuery, named};
 use super::status::survey;
 use super::status::view::JobView;
 use super::{Jobs, keeping};
@@ -107,7 +107,7 @@ async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -
         return Vec::new();
     };
     let wanted = NameQuery::new(jobs, target).await;
-    let found = wanted.closest(jobs, Relation::SameVersion, takes);
+    let found = wanted.closest(jobs, NameMatch::SameVersion, takes);
     // The question for a model's owner has no allowlist, so a request over HTTP must not cause it.
     let may_ask = found.is_empty() && !actor.is_remote();
     let Some(url) = wanted.target.url().filter(|_| may_ask) else {
@@ -115,7 +115,7 @@ async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -
     };
     let target = Target::of_url(&jobs.cx.node.hooks().with_owner(url).await, false);
     let wanted = NameQuery::new(jobs, target).await;
-    wanted.closest(jobs, Relation::SameVersion, takes)
+    wanted.closest(jobs, NameMatch::SameVersion, takes)
 }
 
 /// Says that `text` means no job of this kind, and names the closest one.
@@ -124,7 +124,7 @@ async fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
     let mut near = Vec::new();
     if let Ok(target) = text.parse() {
         let wanted = NameQuery::new(jobs, target).await;
-        near = wanted.closest(jobs, Relation::Near, is_open);
+        near = wanted.closest(jobs, NameMatch::Near, is_open);
     }
     near.extend(named(jobs, text).await);
     let Some(job) = near.first() else {
@@ -276,7 +276,7 @@ pub(crate) async fn cancel(
                     ..job.spec.clone()
                 }),
             )?;
-            drafts.push(Draft {
+            drafts.push(UnsignedEntry {
                 until: own.until,
                 delegate: own.delegate,
                 ..cancelled

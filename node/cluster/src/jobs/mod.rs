@@ -34,7 +34,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) use self::catalogue::enter_jobs;
-pub use self::creation::request::{Prepared, StartJob};
+pub use self::creation::request::{AuthorizedName, StartJob};
 pub(crate) use self::creation::request::{check_hosts, record_failure, start_job};
 pub(crate) use self::creation::resolve::patterns;
 pub(crate) use self::holders::{ServePinnedVersion, offer_version};
@@ -76,7 +76,7 @@ pub(crate) fn unsurveyed(
             String::new(),
             roster,
             &placement,
-            &status::progress::Survey::default(),
+            &status::progress::HostReports::default(),
         )
     };
     read(record, &[].into(), &AllJobs::new(), 0)

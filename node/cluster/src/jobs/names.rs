@@ -10,12 +10,12 @@ use dfnode_node::get::Fetch;
 
 use super::Jobs;
 use super::creation::variant;
-use crate::entries::job::{AllJobs, Job, Spec, Variant};
+use crate::entries::job::{AllJobs, ContentVariant, Job, Spec};
 use crate::error::printable;
 
 /// How a name relates to a job, the closest first. A name means only its closest jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Relation {
+pub(super) enum NameMatch {
     Same,
     /// It lacks what a flag or the hub has added: an endpoint, an owner, or the final slash.
     AsTyped,
@@ -30,7 +30,7 @@ pub(super) enum Relation {
 /// A name that a command was given.
 pub(super) struct NameQuery {
     pub(super) target: Target,
-    variant: Variant,
+    variant: ContentVariant,
 }
 
 /// The one spelling of a job's name. Released members write names as they were typed.
@@ -141,7 +141,7 @@ impl NameQuery {
     pub(super) fn closest(
         &self,
         jobs: &Jobs,
-        limit: Relation,
+        limit: NameMatch,
         takes: impl Fn(&Job) -> bool,
     ) -> Vec<Arc<Job>> {
         let all = jobs.all();
@@ -158,15 +158,15 @@ impl NameQuery {
             .collect()
     }
 
-    fn relation(&self, job: &Job) -> Option<Relation> {
+    fn relation(&self, job: &Job) -> Option<NameMatch> {
         if job.spec.share.is_some() && !matches!(self.target, Target::Share(_)) {
             return None;
         }
         let wanted = printable(&self.target.key());
         let of_name = |name: &String| match key(name) {
-            key if key == wanted => Some(Relation::Same),
+            key if key == wanted => Some(NameMatch::Same),
             key if key.trim_end_matches('/') == wanted.trim_end_matches('/') => {
-                Some(Relation::AsTyped)
+                Some(NameMatch::AsTyped)
             }
             _ => self.by_version(job, name),
         };
@@ -177,9 +177,9 @@ impl NameQuery {
         };
         let typed = is_typed.then(|| {
             if job.spec.names.iter().any(has_other_revision) {
-                Relation::Broader
+                NameMatch::Broader
             } else {
-                Relation::AsTyped
+                NameMatch::AsTyped
             }
         });
         let related = job.spec.with_variants().filter_map(|(name, variant)| {
@@ -190,35 +190,35 @@ impl NameQuery {
     }
 
     /// The closest relation that this name can have to a job's name with the variant `other`.
-    fn by_variant(&self, other: Option<&Variant>) -> Relation {
+    fn by_variant(&self, other: Option<&ContentVariant>) -> NameMatch {
         let own = &self.variant;
         let Some(other) = other else {
             // Release 2059bc71 has not noted the query, so only the plain name or the id means its job.
             return if own.rest.is_empty() {
-                Relation::Same
+                NameMatch::Same
             } else {
-                Relation::Near
+                NameMatch::Near
             };
         };
         let names_endpoint = self.target.url().and_then(variant::endpoint_of).is_some();
         let (same_rest, same_endpoint) = (own.rest == other.rest, own.endpoint == other.endpoint);
         if !same_rest && !own.rest.is_empty() || !same_endpoint && names_endpoint {
-            Relation::Near
+            NameMatch::Near
         } else if !same_rest || own.request != other.request {
-            Relation::Broader
+            NameMatch::Broader
         } else if same_endpoint {
-            Relation::Same
+            NameMatch::Same
         } else {
-            Relation::AsTyped
+            NameMatch::AsTyped
         }
     }
 
-    fn by_version(&self, job: &Job, name: &str) -> Option<Relation> {
+    fn by_version(&self, job: &Job, name: &str) -> Option<NameMatch> {
         let ((own, asked), (other, _)) = (split(&self.target), split(&name.parse().ok()?));
         if own != other {
             let covers =
                 |folder: &str, part: &str| folder.ends_with('/') && part.starts_with(folder);
-            return (covers(&own, &other) || covers(&other, &own)).then_some(Relation::Near);
+            return (covers(&own, &other) || covers(&other, &own)).then_some(NameMatch::Near);
         }
         let is_same = job
             .feed
@@ -226,9 +226,9 @@ impl NameQuery {
             .iter()
             .any(|it| it.name == name && it.version == asked);
         Some(if is_same {
-            Relation::SameVersion
+            NameMatch::SameVersion
         } else {
-            Relation::Near
+            NameMatch::Near
         })
     }
 
@@ -250,7 +250,7 @@ pub(super) async fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
         return Vec::new();
     };
     let wanted = NameQuery::new(jobs, target).await;
-    wanted.closest(jobs, Relation::AsTyped, |_| true)
+    wanted.closest(jobs, NameMatch::AsTyped, |_| true)
 }
 
 #[cfg(test)]
@@ -352,7 +352,7 @@ mod tests {
         for (name, query) in [("http://h/f", "?x"), ("s3://b/k", "?versionId=1")] {
             let mut job = Job::example(1, true, 1, 1);
             job.spec.names = vec![name.to_owned()];
-            for (query, expected) in [("", Relation::Same), (query, Relation::Near)] {
+            for (query, expected) in [("", NameMatch::Same), (query, NameMatch::Near)] {
                 let target: Target = format!("{name}{query}").parse().unwrap();
                 let request = target.url().cloned().map(Fetch::new);
                 let variant = variant::of(&target, request.as_ref());

@@ -181,7 +181,7 @@ const fn mix(mut word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entries::job::Selector;
+    use crate::entries::job::HostSelector;
     use crate::members::roster::{MemberInfo, example};
 
     fn roster(
@@ -203,7 +203,7 @@ mod tests {
         roster(&Roster::default(), now, 1..=12, |_, _| {})
     }
 
-    fn chosen(is_pin: bool, hosts: &Selector, roster: &Roster, now: Instant) -> Vec<u8> {
+    fn chosen(is_pin: bool, hosts: &HostSelector, roster: &Roster, now: Instant) -> Vec<u8> {
         let spec = Spec {
             names: vec!["a".to_owned()],
             is_pin,
@@ -219,36 +219,36 @@ mod tests {
             .collect()
     }
 
-    fn counted(count: usize) -> Selector {
-        Selector {
+    fn counted(count: usize) -> HostSelector {
+        HostSelector {
             count: Some(count),
-            ..Selector::default()
+            ..HostSelector::default()
         }
     }
 
     #[test]
     fn selectors_narrow_each_other() {
-        let (now, all) = (Instant::now(), Selector::default());
+        let (now, all) = (Instant::now(), HostSelector::default());
         let sorted = |hosts| {
             let mut numbers = chosen(true, &hosts, &twelve(now), now);
             numbers.sort_unstable();
             numbers
         };
-        let gpus = Selector {
+        let gpus = HostSelector {
             labels: [("gpu".to_owned(), "yes".to_owned())].into(),
             ..all.clone()
         };
         assert_eq!(sorted(gpus.clone()), [3, 6, 9, 12]);
         assert_eq!(
-            sorted(Selector {
+            sorted(HostSelector {
                 zone: Some("z1".to_owned()),
                 ..gpus
             }),
             [3, 9]
         );
         let names = ["H2", "h4.lan", "10.0.0.5", "h"].map(str::to_owned).into();
-        assert_eq!(sorted(Selector { names, ..all }), [2, 4, 5]);
-        let per_zone = sorted(Selector {
+        assert_eq!(sorted(HostSelector { names, ..all }), [2, 4, 5]);
+        let per_zone = sorted(HostSelector {
             is_per_zone: true,
             ..counted(2)
         });
@@ -319,9 +319,9 @@ mod tests {
     #[test]
     fn a_preheat_waits_for_a_named_host_until_another_has_its_name() {
         let now = Instant::now();
-        let hosts = Selector {
+        let hosts = HostSelector {
             names: ["h12".to_owned()].into(),
-            ..Selector::default()
+            ..HostSelector::default()
         };
         let down = roster(&twelve(now), now, [1], |_, _| {});
         assert_eq!(chosen(false, &hosts, &down, now), [12]);
@@ -337,9 +337,9 @@ mod tests {
         let after = roster(&twelve(now), now, [1, 2, 13], |number, card| {
             card.since = u64::from(number);
         });
-        assert_eq!(chosen(false, &Selector::default(), &after, now), [1, 2]);
+        assert_eq!(chosen(false, &HostSelector::default(), &after, now), [1, 2]);
         assert_eq!(
-            chosen(true, &Selector::default(), &after, now + GRACE).len(),
+            chosen(true, &HostSelector::default(), &after, now + GRACE).len(),
             3
         );
     }

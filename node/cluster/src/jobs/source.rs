@@ -33,7 +33,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use self::batch::Batch;
-use self::list_writer::{Listing, write_notes};
+use self::list_writer::{GrowingList, write_notes};
 use self::packs::{Pack, Packs, return_to_packs};
 use self::read_state::ReadState;
 use self::retries::Retries;
@@ -44,7 +44,7 @@ use crate::concurrency::InFlight;
 use crate::entries::draft;
 use crate::entries::job::{File, SourceProgress, feed_key, key_of};
 use crate::error::Error;
-use crate::fetch::{self, StartedFetch, Step, Watcher};
+use crate::fetch::{self, FetchEvent, StartedFetch, Watcher};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
@@ -75,7 +75,7 @@ pub(super) struct JobSource {
 }
 
 /// What the reads of one job use together.
-struct Reads<'a> {
+struct JobReadContext<'a> {
     jobs: &'a Jobs,
     id: u32,
     in_flight: InFlight,
@@ -89,7 +89,7 @@ struct Reads<'a> {
 #[derive(Default)]
 struct ReadResults {
     unlisted: Vec<File>,
-    listing: Listing,
+    listing: GrowingList,
     notes: Vec<JobNote>,
     /// The files of a preheat that a pack may have too.
     packed: Vec<TaskId>,
@@ -224,7 +224,7 @@ impl JobSource {
         let batch = Batch::new(jobs, &job, false);
         let batch_number = batch.join().map(u64::from);
         let (packs, mut pack_of) = Packs::of(&jobs.cx.node, self.caller, batch_number, &files);
-        let cx = Reads {
+        let cx = JobReadContext {
             jobs,
             id,
             in_flight: InFlight::new(files.iter().any(|file| is_web(&file.entry.url))),
@@ -256,7 +256,7 @@ impl JobSource {
     /// Reads one file, for as long as [`Retries`] allows.
     async fn read(
         &self,
-        cx: &Reads<'_>,
+        cx: &JobReadContext<'_>,
         wanted: Wanted,
         pack: Option<Arc<Pack>>,
         mut begun: Option<StartedFetch>,
@@ -298,23 +298,23 @@ impl JobSource {
         jobs.stalls.watch(id, bytes, Box::pin(attempts)).await
     }
 
-    const fn marked(&self, cx: &Reads<'_>, request: Fetch) -> Fetch {
+    const fn marked(&self, cx: &JobReadContext<'_>, request: Fetch) -> Fetch {
         request.for_preheat(!self.is_pin).in_batch(cx.batch_number)
     }
 
     async fn read_once(
         &self,
-        cx: &Reads<'_>,
+        cx: &JobReadContext<'_>,
         wanted: &Wanted,
         begun: Option<StartedFetch>,
         is_retry: bool,
         reading: &Mutex<ReadState>,
     ) -> Result<(), GetError> {
         let jobs = cx.jobs;
-        let record = |step: Step<'_>| match step {
-            Step::Requested(wait) => reading.lock().wait = Some(wait),
-            Step::Started(_) => {}
-            Step::Progress(bytes, _) => reading.lock().advance(bytes),
+        let record = |step: FetchEvent<'_>| match step {
+            FetchEvent::Requested(wait) => reading.lock().wait = Some(wait),
+            FetchEvent::Started(_) => {}
+            FetchEvent::Progress(bytes, _) => reading.lock().advance(bytes),
         };
         let begun = if let Some(begun) = begun {
             begun
@@ -329,8 +329,8 @@ impl JobSource {
         let mut url = plain(&begun.request.url);
         url.truncate(url.floor_char_boundary(MAX_URL_BYTES));
         let list = |version, length| self.note(jobs, version, length, &url, wanted.base, reading);
-        let watch = |step: Step<'_>| {
-            if let Step::Started(started) = &step
+        let watch = |step: FetchEvent<'_>| {
+            if let FetchEvent::Started(started) = &step
                 && let Some(length) = started.length
                 && !is_unconfirmed
             {

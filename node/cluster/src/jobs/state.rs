@@ -14,7 +14,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use super::creation::hubs;
-use super::status::progress::{LocalProgress, Survey};
+use super::status::progress::{HostReports, LocalProgress};
 use super::status::stalls::Stalls;
 use crate::context::Context;
 use crate::entries::job::{self, AllJobs, Job};
@@ -44,7 +44,7 @@ pub(crate) struct Jobs {
     /// Taken while such a member's record is pulled.
     pub(super) learning: Semaphore,
     pub(super) hold_warnings: Mutex<Vec<Warning>>,
-    pub(super) surveys: Mutex<BTreeMap<u32, Survey>>,
+    pub(super) surveys: Mutex<BTreeMap<u32, HostReports>>,
     /// The jobs that are in the catalogue, and whether all their files were here then.
     pub(super) catalogued: Arc<tokio::sync::Mutex<BTreeMap<u32, bool>>>,
     pub(super) stalls: Stalls,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::image::{ImageName, ImageReader, Part, RegistryLogin};
+use dfnode_content::image::{ImageName, ImagePart, ImageReader, RegistryLogin};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{ByteStream, Caller, ContentName, Fetch, GetError, StreamError};
 use dfnode_node::outbound::Allowlist;
 use dfnode_source::Redacted;
-use dfnode_source::parent::protocol::Reason;
+use dfnode_source::parent::protocol::FallbackReason;
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tracing::info;
@@ -40,18 +40,18 @@ impl Anonymous {
         cx: &Context,
         caller: Caller,
         wanted: &RequestedRange,
-    ) -> Result<ServedRange, Reason> {
+    ) -> Result<ServedRange, FallbackReason> {
         let allowlist = self.confined(cx, |it| Arc::clone(&it.allowlist));
         // The allowlist also applies to each connection, but cached content needs no connection.
         let origin = Origin::of_url(&wanted.url);
         if origin.is_none_or(|origin| allowlist.check(&origin.authority, []).is_err()) {
-            return Err(Reason::Unlisted);
+            return Err(FallbackReason::Unlisted);
         }
         let failed = |error| reason_of(&wanted.url, &error);
         let (mut fetch, granted_length) = if let Some(content) = &wanted.content {
             let authorized = Box::pin(self.authorize(cx, &wanted.url, content)).await;
             let (fetch, length) = authorized.map_err(|error| failed(error.into()))?;
-            (fetch, Some(length.ok_or(Reason::Unavailable)?))
+            (fetch, Some(length.ok_or(FallbackReason::Unavailable)?))
         } else {
             (wanted.fetch().with_allowlist(Some(allowlist)), None)
         };
@@ -63,14 +63,17 @@ impl Anonymous {
         let length = bytes.started().await.map_err(failed)?;
         // A login page has status 200 too, but another length.
         if granted_length.is_some() && granted_length != length {
-            return Err(Reason::Login);
+            return Err(FallbackReason::Login);
         }
         // The content of a host-local URL has a task of its own.
         let version = bytes.version();
         let version = version.filter(|_| bytes.task().is_some_and(|task| wanted.is_in(task)));
-        let (version, length) = version.zip(length).ok_or(Reason::Unavailable)?;
+        let (version, length) = version.zip(length).ok_or(FallbackReason::Unavailable)?;
         let chunks = stream::try_unfold(bytes, |mut bytes| async move {
-            let next = bytes.next().await.map_err(|_| Reason::Unavailable)?;
+            let next = bytes
+                .next()
+                .await
+                .map_err(|_| FallbackReason::Unavailable)?;
             Ok(next.map(|next| (next, bytes)))
         });
         Ok(ServedRange {
@@ -111,7 +114,7 @@ impl Anonymous {
             readers.insert(repository.to_owned(), Arc::clone(&reader));
             Ok::<_, GetError>(reader)
         })?;
-        let blob = Part {
+        let blob = ImagePart {
             digest: content.digest.clone(),
             length: 0,
             is_manifest: false,
@@ -135,14 +138,14 @@ impl Anonymous {
     }
 }
 
-fn reason_of(url: &Url, error: &StreamError) -> Reason {
+fn reason_of(url: &Url, error: &StreamError) -> FallbackReason {
     info!(url = %Redacted(url), %error, "cannot read a file for a child");
     if matches!(
         error,
         StreamError::Get(GetError::SourceRefused { .. } | GetError::NotFound)
     ) {
-        Reason::Login
+        FallbackReason::Login
     } else {
-        Reason::Unavailable
+        FallbackReason::Unavailable
     }
 }

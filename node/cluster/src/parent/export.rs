@@ -9,7 +9,7 @@ use dfnode_node::get::{ContentName, GetError};
 use dfnode_node::hooks::Replica;
 use dfnode_node::store::{Pin, ReadError, Store};
 use dfnode_source::authority;
-use dfnode_source::parent::protocol::Reason;
+use dfnode_source::parent::protocol::FallbackReason;
 use dfnode_tracker::{Meta, TaskId};
 use futures::future::{BoxFuture, Fuse, FusedFuture as _};
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -47,9 +47,9 @@ pub(super) async fn open(
     jobs: &Jobs,
     file: File,
     wanted: &RequestedRange,
-) -> Result<ServedRange, Reason> {
+) -> Result<ServedRange, FallbackReason> {
     let (node, task) = (jobs.cx.node.clone(), file.task);
-    let store = node.hooks().store().ok_or(Reason::Unavailable)?;
+    let store = node.hooks().store().ok_or(FallbackReason::Unavailable)?;
     let replica = Replica {
         job: None,
         name: file.name.clone(),
@@ -60,7 +60,7 @@ pub(super) async fn open(
         base: None,
     };
     let copy = async move { node.hooks().replicate(replica).await };
-    let mut reader = Reader {
+    let mut reader = ExportReader {
         _pin: store.pin(task),
         store,
         task,
@@ -98,7 +98,7 @@ pub(super) async fn open(
 }
 
 /// Reads a file from the cache, and copies it from peers while a block is missing.
-struct Reader {
+struct ExportReader {
     store: Store,
     task: TaskId,
     /// It starts when it is first polled.
@@ -106,29 +106,29 @@ struct Reader {
     _pin: Pin,
 }
 
-impl Reader {
+impl ExportReader {
     /// The bytes of `range` in its first block.
-    async fn read(&mut self, meta: &Meta, range: &Range<u64>) -> Result<Bytes, Reason> {
+    async fn read(&mut self, meta: &Meta, range: &Range<u64>) -> Result<Bytes, FallbackReason> {
         let block = meta.layout.block_at(range.start);
-        let block = block.ok_or(Reason::Unavailable)?;
+        let block = block.ok_or(FallbackReason::Unavailable)?;
         let Range { start, end } = meta.layout.range_of(block);
         let index = |offset: u64| usize::try_from(offset - start).unwrap_or(usize::MAX);
         loop {
             match self.store.read(self.task, meta.version, block).await {
                 Ok(bytes) => return Ok(bytes.slice(index(range.start)..index(range.end.min(end)))),
                 Err(ReadError::Absent) => self.wait().await?,
-                Err(_) => return Err(Reason::Unavailable),
+                Err(_) => return Err(FallbackReason::Unavailable),
             }
         }
     }
 
     /// Lets the copy go on for a moment. Fails if it has ended.
-    async fn wait(&mut self) -> Result<(), Reason> {
+    async fn wait(&mut self) -> Result<(), FallbackReason> {
         if self.copy.is_terminated() {
-            return Err(Reason::Unavailable);
+            return Err(FallbackReason::Unavailable);
         }
         tokio::select! {
-            copied = &mut self.copy => copied.map_err(|_| Reason::Unavailable),
+            copied = &mut self.copy => copied.map_err(|_| FallbackReason::Unavailable),
             () = sleep(POLL_PERIOD) => Ok(()),
         }
     }

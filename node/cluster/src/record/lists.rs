@@ -16,7 +16,9 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::entries::job::{Files, SourceProgress, Spec, feed_key};
-use crate::entries::list::{self, FILES, List, ListId, Lists, MAX_PAGE_BYTES, NOTES, Page, Reader};
+use crate::entries::list::{
+    self, FILES, List, ListAssembler, ListId, Lists, MAX_PAGE_BYTES, NOTES, Page,
+};
 use crate::error::Error;
 
 const FOLDER: &str = "lists";
@@ -205,10 +207,10 @@ impl ListStore {
         wanted
     }
 
-    pub(super) fn reader(&self, key: &str, id: ListId) -> Reader {
+    pub(super) fn reader(&self, key: &str, id: ListId) -> ListAssembler {
         let lists = &self.state.lock().lists;
         let same = lists.values().find(|list| list.id == id);
-        Reader::new(id, same.or_else(|| lists.get(key)).cloned())
+        ListAssembler::new(id, same.or_else(|| lists.get(key)).cloned())
     }
 
     pub(super) fn insert(&self, key: String, list: Arc<List>) {
@@ -218,7 +220,7 @@ impl ListStore {
     }
 
     /// Gives `reader` the pages that are here. Returns the digest of the first that is not. This blocks.
-    pub(super) fn read_pages(&self, reader: &mut Reader) -> Option<String> {
+    pub(super) fn read_pages(&self, reader: &mut ListAssembler) -> Option<String> {
         loop {
             let digest = reader.wanted()?;
             if self.page(&digest).and_then(|it| reader.take(&it)).is_none() {
@@ -308,7 +310,7 @@ impl ListStore {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_record::{Draft, SecretKey, Signer as _};
+    use dfnode_record::{SecretKey, Signer as _, UnsignedEntry};
 
     use super::*;
     use crate::entries::draft;
@@ -318,7 +320,7 @@ mod tests {
     fn record_of(jobs: &[(&str, &ListId, Option<&str>)]) -> Record {
         let (mut record, signer) = (Record::new(BTreeSet::new()), SecretKey::from_bytes([1; 32]));
         for (number, &(key, id, error)) in (1..).zip(jobs) {
-            let own = Draft {
+            let own = UnsignedEntry {
                 number,
                 delegate: Some(signer.public()),
                 ..draft(key.to_owned(), Some(&1)).unwrap()

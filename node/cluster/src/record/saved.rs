@@ -177,17 +177,17 @@ impl RecordFile {
 
 #[cfg(test)]
 mod tests {
-    use dfnode_record::{Draft, SecretKey};
+    use dfnode_record::{SecretKey, UnsignedEntry};
 
     use super::*;
 
     fn entries() -> Vec<Arc<Entry>> {
         let entry = |key: &str| {
-            let draft = Draft {
+            let draft = UnsignedEntry {
                 key: key.to_owned(),
                 number: 7,
                 value: Some("1".to_owned()),
-                ..Draft::default()
+                ..UnsignedEntry::default()
             };
             draft.sign(&SecretKey::from_bytes([1; 32]))
         };

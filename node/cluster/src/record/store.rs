@@ -14,7 +14,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::identity::Identity;
-use dfnode_record::{Applied, Budget, Draft, Entry, PublicKey, Record, Signer};
+use dfnode_record::{Applied, Budget, Entry, PublicKey, Record, Signer, UnsignedEntry};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -185,7 +185,7 @@ impl RecordStore {
         &self,
         signer: &(dyn Signer + Sync),
         via: &str,
-        mut drafts: Vec<Draft>,
+        mut drafts: Vec<UnsignedEntry>,
     ) -> Vec<Arc<Entry>> {
         let (record, now) = (self.lock(), unix_millis());
         for draft in &mut drafts {
@@ -200,7 +200,7 @@ impl RecordStore {
     }
 
     /// Takes this node's own entries about a job. They reach the disk within seconds.
-    pub(crate) fn write(&self, drafts: Vec<Draft>) -> Result<(), Error> {
+    pub(crate) fn write(&self, drafts: Vec<UnsignedEntry>) -> Result<(), Error> {
         let entries = self.sign(&self.identity, "", drafts);
         self.lock().check_room(&entries).map_err(no_room)?;
         all_of(self.apply(entries, "")).map(drop)

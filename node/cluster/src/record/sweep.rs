@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_content::Target;
-use dfnode_content::catalogue::Group;
+use dfnode_content::catalogue::NamedVersion;
 use dfnode_node::store::TaskSummary;
 use dfnode_source::share::is_share;
 use dfnode_tracker::TaskId;
@@ -42,7 +42,7 @@ struct Sweep<'a> {
 pub(super) fn find(
     policy: &Policy,
     stored: &[TaskSummary],
-    groups: &[Group],
+    groups: &[NamedVersion],
     jobs: &AllJobs,
 ) -> BTreeMap<Arc<str>, BlockedFiles> {
     let (mut sweep, mut of_shares) = (Sweep::default(), Sweep::default());
@@ -75,7 +75,7 @@ pub(super) fn find(
 }
 
 impl<'a> Sweep<'a> {
-    fn add_group(&mut self, policy: &Policy, group: &'a Group) {
+    fn add_group(&mut self, policy: &Policy, group: &'a NamedVersion) {
         let check = |name: &str| check_name(policy, name, &group.source).err();
         let whole = check(&group.name).or_else(|| check(&group.exact_name));
         let (is_image, mut block) = (matches!(group.target, Target::Image(_)), None);

@@ -8,7 +8,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::PeerId;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::{Warning, WarningKind};
-use dfnode_record::{Budget, Hint, Output, Page, Pull, Spreader};
+use dfnode_record::{Budget, Output, PullReply, PullRequest, RecordHash, Spreader};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -24,13 +24,13 @@ const MAX_PAGES: usize = 2048;
 
 /// Asks a member for the entries that differ.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PullRecord(Pull);
+pub(crate) struct PullRecord(PullRequest);
 
 pub(crate) async fn page(
     record: Arc<RecordStore>,
     _: Principal,
     PullRecord(pull): PullRecord,
-) -> Result<Page, OpError> {
+) -> Result<PullReply, OpError> {
     Ok(record.lock().page(&pull))
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn run(record: Arc<RecordStore>) {
                 }
             }
             Some((from, bytes)) = mesh.next_hint() => {
-                if let Some(hint) = Hint::decode(&bytes) {
+                if let Some(hint) = RecordHash::decode(&bytes) {
                     spreader.handle_hint(Clock::now(), &record.lock(), from, hint);
                 }
             }
@@ -80,7 +80,11 @@ pub(super) async fn run(record: Arc<RecordStore>) {
 }
 
 /// Asks a member for a page, and applies it.
-pub(crate) async fn pull_from(record: &Arc<RecordStore>, from: PeerId, pull: Pull) -> Option<Page> {
+pub(crate) async fn pull_from(
+    record: &Arc<RecordStore>,
+    from: PeerId,
+    pull: PullRequest,
+) -> Option<PullReply> {
     let roster = record.members.roster();
     let host = roster.get(&from)?;
     let asking = record.members.ask(host, PullRecord(pull), PULL_TIMEOUT);

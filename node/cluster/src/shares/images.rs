@@ -12,7 +12,7 @@ use dfnode_source::share::{Address, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Shares;
+use super::PendingShares;
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{MAX_TTL, Share, check_blocks, claim};
@@ -35,7 +35,7 @@ pub struct CheckImage {
 }
 
 pub(crate) fn check(
-    shares: Arc<Shares>,
+    shares: Arc<PendingShares>,
     actor: Actor,
     CheckImage { name, ttl }: CheckImage,
 ) -> impl Future<Output = Result<Duration, Error>> {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Role, SecretKey, Signer as _};
-use dfnode_source::share::{Address, Label, Name, Target};
+use dfnode_source::share::{Address, Name, Target, VersionLabel};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Shares, versions};
+use super::{PendingShares, versions};
 use crate::actor::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{Share, claim};
@@ -60,7 +60,7 @@ pub struct ShareVersion {
     /// Its label.
     #[serde(default)]
     #[schemars(with = "Option<String>")]
-    pub label: Option<Label>,
+    pub label: Option<VersionLabel>,
 }
 
 /// A user on a host.
@@ -228,7 +228,7 @@ pub(crate) async fn find(
 }
 
 pub(crate) async fn list(
-    shares: Arc<Shares>,
+    shares: Arc<PendingShares>,
     actor: Actor,
     request: ListShares,
 ) -> Result<Vec<ShareView>, Error> {

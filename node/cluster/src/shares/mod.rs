@@ -29,8 +29,8 @@ pub(crate) use self::images::check as check_image;
 pub use self::images::{CheckImage, IMAGE_REPLICAS};
 pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
 pub(crate) use self::manage::{find, list};
-pub use self::offer::{Batch, OfferFile, OfferedFile};
-pub(crate) use self::offer::{Shares, offer_file};
+pub use self::offer::{OfferFile, OfferedFile, OfferedFiles};
+pub(crate) use self::offer::{PendingShares, offer_file};
 pub(crate) use self::publish::publish;
 pub use self::publish::{Publish, Published, SharedPart};
 pub use self::unshare::Unshare;
@@ -39,10 +39,10 @@ pub use crate::entries::share::{KEPT_VERSIONS, MAX_REPLICAS};
 use crate::jobs::Jobs;
 
 /// Starts the upkeep.
-pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<Shares> {
-    let shares = Arc::new(Shares {
+pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<PendingShares> {
+    let shares = Arc::new(PendingShares {
         jobs: Arc::clone(jobs),
-        offers: offer::Offers::default(),
+        offers: offer::OffersByUser::default(),
         renewals: renewals::Renewals::default(),
         versions: versions::Versions::load(data),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),

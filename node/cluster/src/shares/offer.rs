@@ -41,7 +41,7 @@ pub struct OfferFile {
     pub copy: bool,
     /// The share of which it is a part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub batch: Option<Batch>,
+    pub batch: Option<OfferedFiles>,
     /// Set by the node.
     #[serde(skip)]
     pub file: Option<Arc<Descriptor>>,
@@ -49,7 +49,7 @@ pub struct OfferFile {
 
 /// What one command offers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Batch {
+pub struct OfferedFiles {
     /// A random number that all its files have.
     pub id: u64,
     /// The name whose earlier versions may make room for the copies.
@@ -76,9 +76,9 @@ pub struct OfferedFile {
 }
 
 /// The shares that this host's users are making. A finished one is a job.
-pub(crate) struct Shares {
+pub(crate) struct PendingShares {
     pub(super) jobs: Arc<Jobs>,
-    pub(super) offers: Offers,
+    pub(super) offers: OffersByUser,
     pub(super) renewals: Renewals,
     pub(super) versions: Versions,
     /// A random name for this run of the daemon.
@@ -87,7 +87,7 @@ pub(crate) struct Shares {
     pub(super) publishing: tokio::sync::Mutex<()>,
 }
 
-impl Shares {
+impl PendingShares {
     /// Checks that a user may have `bytes` shared on this host, and make a share that lasts for `ttl`.
     pub(super) fn check(&self, bytes: u64, ttl: Duration) -> Result<(), String> {
         let (cx, roster) = (&self.jobs.cx, self.jobs.members.roster());
@@ -103,7 +103,7 @@ impl Shares {
 
 /// The files that wait for their shares, by user.
 #[derive(Debug, Default)]
-pub(super) struct Offers {
+pub(super) struct OffersByUser {
     users: Mutex<BTreeMap<u32, PendingOffers>>,
     pub(super) changed: Notify,
 }
@@ -153,7 +153,7 @@ impl PendingOffers {
     }
 }
 
-impl Offers {
+impl OffersByUser {
     fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut PendingOffers) -> T) -> T {
         let mut users = self.users.lock();
         let waiting = users.entry(uid).or_insert_with(|| PendingOffers {
@@ -186,7 +186,7 @@ impl Offers {
 }
 
 pub(crate) async fn offer_file(
-    shares: Arc<Shares>,
+    shares: Arc<PendingShares>,
     who: Principal,
     request: OfferFile,
 ) -> Result<OfferedFile, OpError> {
@@ -266,7 +266,7 @@ pub(crate) async fn offer_file(
 
 /// Whether copies of a whole batch fit beside the versions that must stay. A copy that nobody has asked for must not get
 /// the share refused.
-async fn has_room(shares: &Shares, batch: &Batch, length: u64) -> bool {
+async fn has_room(shares: &PendingShares, batch: &OfferedFiles, length: u64) -> bool {
     let (jobs, bytes) = (&shares.jobs, batch.all_bytes.max(length));
     if check_room(jobs, &[], bytes, &[]).await.is_ok() {
         return true;
@@ -281,10 +281,10 @@ async fn has_room(shares: &Shares, batch: &Batch, length: u64) -> bool {
 
 /// Has the cache copy an offered file, and adds a note for each version that makes room for it.
 async fn copy(
-    shares: &Shares,
+    shares: &PendingShares,
     store: &Store,
     uid: u32,
-    batch: &Batch,
+    batch: &OfferedFiles,
     task: TaskId,
     notes: &mut Vec<String>,
 ) -> Result<(), Error> {
@@ -337,9 +337,9 @@ async fn copy(
 
 /// Checks that `bytes` of a batch would fit in place of these `versions` of its name, the newest first.
 async fn check_fit(
-    shares: &Shares,
+    shares: &PendingShares,
     bytes: u64,
-    batch: &Batch,
+    batch: &OfferedFiles,
     versions: &[u32],
 ) -> Result<(), Error> {
     if let Err(refusal) = check_room(&shares.jobs, &[], bytes, versions).await {

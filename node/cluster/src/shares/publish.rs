@@ -8,12 +8,12 @@ use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
 use dfnode_node::hooks::ReplicaName;
-use dfnode_record::{Draft, SHARE_PREFIX, SecretKey, Signer as _, shares_of};
-use dfnode_source::share::{Address, Label, Name};
+use dfnode_record::{SHARE_PREFIX, SecretKey, Signer as _, UnsignedEntry, shares_of};
+use dfnode_source::share::{Address, Name, VersionLabel};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Shares;
+use super::PendingShares;
 use super::images::{IMAGE_REPLICAS, check_publisher};
 use super::manage::{check_owner, is_owner, is_owner_key};
 use super::slots::{displaced, slot};
@@ -48,7 +48,7 @@ pub struct Publish {
     /// The label of this version. Default: the one that the same content has under the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
-    pub label: Option<Label>,
+    pub label: Option<VersionLabel>,
     /// The name's owner key. Its owner sets it this way, and anybody else proves to have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
@@ -118,7 +118,7 @@ impl Publish {
 }
 
 pub(crate) async fn publish(
-    shares: Arc<Shares>,
+    shares: Arc<PendingShares>,
     actor: Actor,
     request: Publish,
 ) -> Result<Published, Error> {
@@ -129,7 +129,11 @@ pub(crate) async fn publish(
 }
 
 /// Everything that can refuse the share comes before its entry, with which the name moves.
-async fn write(shares: &Shares, actor: &Actor, request: &Publish) -> Result<Published, Error> {
+async fn write(
+    shares: &PendingShares,
+    actor: &Actor,
+    request: &Publish,
+) -> Result<Published, Error> {
     let (jobs, record) = (&shares.jobs, &shares.jobs.record);
     let address = request.check().map_err(Error::Invalid)?;
     let files = files_of(jobs, &request.parts)?;
@@ -197,7 +201,7 @@ struct DroppedVersions {
 
 /// Chooses as few of a name's versions as the `new` one needs. Fails if it would not fit even without all spare ones.
 async fn make_way(
-    shares: &Shares,
+    shares: &PendingShares,
     new: &Share,
     files: &Files,
     ttl: Duration,
@@ -360,7 +364,7 @@ fn next_version(
 }
 
 /// The ids of the shares that end with a new one, and their ends.
-fn ends(jobs: &Jobs, share: &Share, given_up: &[u32]) -> (BTreeSet<u32>, Vec<Draft>) {
+fn ends(jobs: &Jobs, share: &Share, given_up: &[u32]) -> (BTreeSet<u32>, Vec<UnsignedEntry>) {
     let (record, here) = (
         jobs.record.lock(),
         shares_of(&jobs.record.identity.public()),
@@ -372,7 +376,7 @@ fn ends(jobs: &Jobs, share: &Share, given_up: &[u32]) -> (BTreeSet<u32>, Vec<Dra
         let end = old.end(entry);
         (
             old.id,
-            Draft {
+            UnsignedEntry {
                 until: end.until.max(soon),
                 ..end
             },
@@ -383,7 +387,7 @@ fn ends(jobs: &Jobs, share: &Share, given_up: &[u32]) -> (BTreeSet<u32>, Vec<Dra
 
 /// Checks the shares that this host would have with a new one. A file that several of them have counts once.
 fn check_limits(
-    shares: &Shares,
+    shares: &PendingShares,
     new: &Share,
     files: &Files,
     ttl: Duration,
@@ -411,13 +415,17 @@ fn check_limits(
 }
 
 /// The entries of `share`. They all have one number, by which they are told from the slot's earlier ones.
-fn drafts(shares: &Shares, share: &Share, files: &Files) -> Result<Vec<Draft>, Error> {
+fn drafts(
+    shares: &PendingShares,
+    share: &Share,
+    files: &Files,
+) -> Result<Vec<UnsignedEntry>, Error> {
     let (record, host) = (&shares.jobs.record, shares.jobs.record.identity.public());
     let (run, now) = (
         format!("{}{}-", shares_of(&host), shares.run),
         unix_millis(),
     );
-    let mut own = Draft {
+    let mut own = UnsignedEntry {
         value: Some(serde_json::to_string(share)?),
         delegate: Some(host),
         ..slot(&record.lock(), &run, share, now)

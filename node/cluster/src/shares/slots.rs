@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dfnode_record::{Draft, Entry, Record};
+use dfnode_record::{Entry, Record, UnsignedEntry};
 
 use crate::entries::share::{KEPT_VERSIONS, Share};
 
@@ -25,16 +25,16 @@ const MAX_RESERVED: usize = 2048;
 /// `run` is the prefix of the keys of this run of the daemon. Only such keys are reused, because only for them does the
 /// daemon know every share, whatever has happened to its disk. When the new entry replaces an end, `until` does not
 /// shrink, so the ended share never returns.
-pub(super) fn slot(record: &Record, run: &str, share: &Share, unix_ms: u64) -> Draft {
+pub(super) fn slot(record: &Record, run: &str, share: &Share, unix_ms: u64) -> UnsignedEntry {
     let own = record.starting_with(run).map(|entry| &entry.body);
     let ends: Vec<_> = own.filter(|it| it.value.is_none()).collect();
     let oldest = ends.iter().min_by_key(|it| it.number);
     let taken = oldest.filter(|_| ends.len() >= MAX_ENDS);
-    Draft {
+    UnsignedEntry {
         key: taken.map_or_else(|| format!("{run}{}", share.id), |it| it.key.clone()),
         number: taken.map_or(0, |it| it.number + NUMBER_GAP).max(unix_ms),
         until: taken.and_then(|it| it.until).max(Some(share.until())),
-        ..Draft::default()
+        ..UnsignedEntry::default()
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
             ..*Job::example(id, true, 1, 1).shared().spec.share.unwrap()
         };
         let value = serde_json::to_string(&share).ok();
-        let own = Draft {
+        let own = UnsignedEntry {
             value,
             ..slot(record, run, &share, id.into())
         }

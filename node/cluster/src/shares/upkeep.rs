@@ -16,7 +16,7 @@ use dfnode_source::share::Address;
 use dfnode_tracker::TaskId;
 use tokio::time::{Instant, sleep};
 
-use super::Shares;
+use super::PendingShares;
 use crate::entries::end;
 use crate::entries::share::check_blocks;
 use crate::jobs::Jobs;
@@ -24,7 +24,7 @@ use crate::jobs::ending::unwanted_files;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
-pub(super) fn start(shares: &Arc<Shares>) {
+pub(super) fn start(shares: &Arc<PendingShares>) {
     let hooks = shares.jobs.cx.node.hooks();
     let mut tasks = hooks.store().map_or_default(|store| store.references());
     for hold in hooks.holds().iter().filter(|it| it.kind == HoldKind::Share) {
@@ -38,7 +38,7 @@ pub(super) fn start(shares: &Arc<Shares>) {
 }
 
 /// `known` has the tasks of shares, and when each was last wanted.
-async fn run(shares: Arc<Shares>, mut known: BTreeMap<TaskId, Instant>) {
+async fn run(shares: Arc<PendingShares>, mut known: BTreeMap<TaskId, Instant>) {
     let jobs = &shares.jobs;
     let (mut changes, hooks) = (jobs.subscribe(), jobs.cx.node.hooks());
     known.extend(

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
-use super::Shares;
+use super::PendingShares;
 use super::acknowledged::Acknowledged;
 use crate::entries::job::Job;
 use crate::entries::share::{KEPT_VERSIONS, Share, check_blocks};
@@ -126,7 +126,7 @@ impl Versions {
 }
 
 /// Describes shares, and notes those that are ready before anybody is told.
-pub(super) async fn views(shares: &Shares, found: &[Version]) -> Vec<JobView> {
+pub(super) async fn views(shares: &PendingShares, found: &[Version]) -> Vec<JobView> {
     let asked = found.iter().map(|(job, _)| Arc::clone(job)).collect();
     let views = Box::pin(jobs::views(&shares.jobs, asked)).await;
     let mut to_save = Vec::new();
@@ -150,7 +150,7 @@ pub(super) async fn views(shares: &Shares, found: &[Version]) -> Vec<JobView> {
 }
 
 /// Those of a name's `versions` that this host may end for a later one, the oldest first.
-pub(super) async fn spare(shares: &Shares, versions: &[Version]) -> Vec<DroppableVersion> {
+pub(super) async fn spare(shares: &PendingShares, versions: &[Version]) -> Vec<DroppableVersion> {
     let views = views(shares, versions).await;
     let mut found = Vec::new();
     let mut has_successor = false;
@@ -187,7 +187,7 @@ pub(super) fn tell(old: &Share, host: &str) -> String {
 }
 
 /// Signs the end of a version. The caller has the turn to publish.
-async fn end(shares: &Shares, old: &DroppableVersion) -> Result<(), Error> {
+async fn end(shares: &PendingShares, old: &DroppableVersion) -> Result<(), Error> {
     let record = &shares.jobs.record;
     let end = record.sign(
         &record.identity,
@@ -212,7 +212,7 @@ async fn end(shares: &Shares, old: &DroppableVersion) -> Result<(), Error> {
 /// Ends the user's oldest spare version of `name` for `bytes` on this host, and says so. Returns `None` if there is none,
 /// and fails if the bytes would not fit even without all of them. The caller has the turn to publish.
 pub(super) async fn make_room(
-    shares: &Shares,
+    shares: &PendingShares,
     uid: u32,
     name: Option<&Name>,
     bytes: u64,
@@ -235,7 +235,7 @@ pub(super) async fn make_room(
 }
 
 /// Makes room for the files of a name's newest version that their user has deleted.
-async fn make_room_for_deleted(shares: &Shares, job: &Job, newest: &Share) {
+async fn make_room_for_deleted(shares: &PendingShares, job: &Job, newest: &Share) {
     let Some(store) = shares.jobs.cx.node.hooks().store() else {
         return;
     };
@@ -253,7 +253,7 @@ async fn make_room_for_deleted(shares: &Shares, job: &Job, newest: &Share) {
 }
 
 /// Ends the versions that must give way to `newest`. Its `view` becomes running again if a replica gets room by that.
-pub(super) async fn settle(shares: &Shares, newest: &Share, view: &mut JobView) {
+pub(super) async fn settle(shares: &PendingShares, newest: &Share, view: &mut JobView) {
     let is_waiting = || {
         shares
             .versions
@@ -319,7 +319,7 @@ fn crowded_host(new: &JobView, old: &JobView) -> Option<String> {
 }
 
 /// Settles the names of which this host has a version, and notices when the newest is acknowledged.
-pub(super) async fn follow(shares: Arc<Shares>) {
+pub(super) async fn follow(shares: Arc<PendingShares>) {
     let jobs = &shares.jobs;
     let mut changes = jobs.subscribe();
     let is_own = |job: &Job| job.spec.share.is_some() && job.asking_host == jobs.cx.node.peer();

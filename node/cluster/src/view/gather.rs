@@ -8,7 +8,7 @@ use dfnode_node::hooks::Connected;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_record::{PublicKey, Role, SecretKey, Signer as _};
 use dfnode_view::hosts::HostState;
-use dfnode_view::tree::{Gather, Scope};
+use dfnode_view::tree::{ScatterGather, Scope};
 use dfnode_view::{Question, Summary, Text};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -26,7 +26,7 @@ const PASS_MS: u64 = 120_000;
 
 /// Asks a member for the summary of its scope.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Summarize {
+pub(crate) struct SummaryRequest {
     pub(super) question: Question,
     pub(super) scope: Scope,
     /// The only hosts that are asked.
@@ -68,7 +68,7 @@ impl RoleProof {
 pub(crate) async fn summarize(
     view: Arc<View>,
     _: Principal,
-    request: Summarize,
+    request: SummaryRequest,
 ) -> Result<Summary, OpError> {
     let now = unix_millis();
     let has_role = |pass: &RoleProof| {
@@ -106,13 +106,13 @@ enum Event {
 }
 
 /// Returns the replies of the members in the request's scope, and a summary that names the silent ones.
-pub(super) async fn ask_members(view: &View, request: &Summarize) -> Vec<Summary> {
+pub(super) async fn ask_members(view: &View, request: &SummaryRequest) -> Vec<Summary> {
     let (roster, mesh) = (view.members.roster(), view.cx.node.hooks().mesh());
     let members = roster.range(request.scope.range());
     let members = members.filter(|host| members::state(host) == HostState::Alive);
     let is_wanted = |peer: &PeerId| request.only.as_ref().is_none_or(|only| only.contains(peer));
     let members = members.map(|host| host.member.peer).filter(is_wanted);
-    let mut tree = Gather::new(Clock::now(), view.cx.node.peer(), &request.scope, members);
+    let mut tree = ScatterGather::new(Clock::now(), view.cx.node.peer(), &request.scope, members);
     let (mut pending, mut replies) = (FuturesUnordered::new(), Vec::new());
     while let Some(due) = tree.poll_timeout(Clock::now()) {
         while let Some(host) = tree.poll_dial().and_then(|peer| roster.get(&peer)) {
@@ -134,7 +134,7 @@ pub(super) async fn ask_members(view: &View, request: &Summarize) -> Vec<Summary
         match event {
             Event::Connected(Some(connected)) => {
                 if let Some(scope) = tree.handle_connected(Clock::now(), peer) {
-                    let asking = connected.ask(Summarize {
+                    let asking = connected.ask(SummaryRequest {
                         scope,
                         ..request.clone()
                     });

@@ -11,7 +11,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::private_file;
 use dfnode_node::Handle;
 use dfnode_node::get::Status;
-use dfnode_view::traffic::{Ledger, Span};
+use dfnode_view::traffic::{Span, TrafficHistory};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -24,7 +24,7 @@ const SAVE_PAUSE: Duration = Duration::from_secs(30);
 pub(crate) struct History {
     node: Handle,
     path: PathBuf,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<TrafficHistory>,
     is_unsaved: AtomicBool,
 }
 
@@ -49,7 +49,7 @@ impl History {
     }
 
     /// Brings the ledger up to `status`, and returns it.
-    pub(super) fn update(&self, status: &Status) -> MutexGuard<'_, Ledger> {
+    pub(super) fn update(&self, status: &Status) -> MutexGuard<'_, TrafficHistory> {
         let bytes = status.bytes;
         let delivered = self.node.hooks().journal().delivered();
         let counters = [

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::catalogue::{Group, Member};
+use dfnode_content::catalogue::{NamedVersion, VersionFile};
 use dfnode_node::get::TaskView;
 use dfnode_source::is_web;
 use dfnode_tracker::TaskId;
@@ -13,8 +13,8 @@ use dfnode_view::Text;
 use dfnode_view::content::{File, Kind, Version};
 
 use super::View;
-use super::names::{self, Address, is_public_image, kind_of};
-use super::packed::{self, Content};
+use super::names::{self, ParsedUrl, is_public_image, kind_of};
+use super::packed::{self, HostContent};
 use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::jobs::pinned_ids;
@@ -54,22 +54,22 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
 }
 
 fn list(
-    Content {
+    HostContent {
         tasks,
         groups,
         counts,
-    }: Content,
+    }: HostContent,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
     versions: &[(Arc<Job>, Share)],
     pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
 ) -> Inventory {
     let cached = tasks.iter().filter(|it| it.done > 0 || it.complete);
-    let mut list = List {
+    let mut list = InventoryBuilder {
         tasks: cached.map(|it| (it.task, it)).collect(),
         pinned,
         counts,
-        ..List::default()
+        ..InventoryBuilder::default()
     };
     for group in &groups {
         // Private images have public layers, so only a manifest shows that a repository is public.
@@ -101,7 +101,7 @@ fn list(
 }
 
 #[derive(Default)]
-struct List<'a> {
+struct InventoryBuilder<'a> {
     tasks: BTreeMap<TaskId, &'a TaskView>,
     /// The tasks that pins keep.
     pinned: BTreeSet<TaskId>,
@@ -114,8 +114,8 @@ struct List<'a> {
     inventory: Inventory,
 }
 
-impl<'a> List<'a> {
-    fn views(&self, member: &Member) -> impl Iterator<Item = &'a TaskView> {
+impl<'a> InventoryBuilder<'a> {
+    fn views(&self, member: &VersionFile) -> impl Iterator<Item = &'a TaskView> {
         member
             .tasks
             .iter()
@@ -123,18 +123,18 @@ impl<'a> List<'a> {
     }
 
     /// The manifests that came from the image's own repository.
-    fn own_manifests(&self, group: &Group) -> impl Iterator<Item = &'a TaskView> {
+    fn own_manifests(&self, group: &NamedVersion) -> impl Iterator<Item = &'a TaskView> {
         let manifests = group
             .members
             .iter()
             .filter(|it| it.is_manifest)
             .flat_map(|it| self.views(it));
         manifests.filter(|it| {
-            Address::of(&it.url, Some(it.task)).is_some_and(|it| it.family() == group.family)
+            ParsedUrl::of(&it.url, Some(it.task)).is_some_and(|it| it.family() == group.family)
         })
     }
 
-    fn add_image(&mut self, group: &Group) {
+    fn add_image(&mut self, group: &NamedVersion) {
         let audience = if self.public.contains(&group.family) {
             Audience::Everybody
         } else {
@@ -164,7 +164,7 @@ impl<'a> List<'a> {
     }
 
     /// The group's hub has let the `readers` read it.
-    fn add_folder(&mut self, group: &Group, readers: &[u32]) {
+    fn add_folder(&mut self, group: &NamedVersion, readers: &[u32]) {
         let is_model = kind_of(&group.target) == Kind::Model;
         let version = version_of(group);
         for member in &group.members {
@@ -208,7 +208,7 @@ impl<'a> List<'a> {
     }
 
     fn add_other(&mut self, task: &TaskView, shares: Option<&BTreeSet<String>>) {
-        let Some(address) = Address::of(&task.url, Some(task.task)) else {
+        let Some(address) = ParsedUrl::of(&task.url, Some(task.task)) else {
             return;
         };
         let audience = match &address.part {
@@ -257,16 +257,16 @@ impl<'a> List<'a> {
     }
 }
 
-fn version_of(group: &Group) -> Option<Arc<Version>> {
+fn version_of(group: &NamedVersion) -> Option<Arc<Version>> {
     let confirmed = group.confirmed_unix_ms?;
     let name = group.exact_name.as_str();
     (name != group.name).then(|| Arc::new(Version::new(name.into(), confirmed)))
 }
 
 fn file_in(
-    group: &Group,
+    group: &NamedVersion,
     version: Option<Arc<Version>>,
-    member: &Member,
+    member: &VersionFile,
     last_used_unix_ms: u64,
     pinned: &BTreeSet<TaskId>,
 ) -> File {

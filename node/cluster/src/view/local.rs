@@ -9,7 +9,7 @@ use dfnode_node::ops::{CountFiles, Principal};
 use dfnode_view::content::{Page, Query, Unnamed};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};
-use dfnode_view::traffic::Ledger;
+use dfnode_view::traffic::TrafficHistory;
 use dfnode_view::{Names, Question, Summary};
 
 use super::downloads::{HostDownloads, Scope, Visibility};
@@ -96,7 +96,7 @@ pub(super) fn late(view: &View, question: &Question) -> Summary {
         ..Summary::default()
     };
     if let Question::Overview { span, first_step } = question {
-        summary.traffic = Ledger::default().traffic(*span, *first_step);
+        summary.traffic = TrafficHistory::default().traffic(*span, *first_step);
     }
     summary
 }

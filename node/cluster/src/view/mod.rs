@@ -23,6 +23,6 @@ mod shared_images;
 mod sites;
 mod state;
 
-pub(crate) use self::gather::{Summarize, summarize};
-pub(crate) use self::queries::Asker;
+pub(crate) use self::gather::{SummaryRequest, summarize};
+pub(crate) use self::queries::Viewer;
 pub(crate) use self::state::View;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_api::names::Audience;
 use dfnode_content::Target;
-use dfnode_content::catalogue::{Catalogue, Group};
+use dfnode_content::catalogue::{Catalogue, NamedVersion};
 use dfnode_content::image::ImageName;
 use dfnode_content::registry::tasks_at;
 use dfnode_source::image_names::shown;
@@ -27,7 +27,7 @@ pub(super) const fn kind_of(target: &Target) -> Kind {
 
 /// What the URL of a task or a download says by itself.
 #[derive(Debug, Clone)]
-pub(super) struct Address {
+pub(super) struct ParsedUrl {
     /// It has no login and no query.
     url: Url,
     pub(super) has_query: bool,
@@ -35,7 +35,7 @@ pub(super) struct Address {
     pub(super) part: Option<(ImageName, bool)>,
 }
 
-impl Address {
+impl ParsedUrl {
     pub(super) fn of(url: &str, task: Option<TaskId>) -> Option<Self> {
         let mut url: Url = url.parse().ok()?;
         let has_query = url.query().is_some() && is_web(&url);
@@ -126,21 +126,21 @@ pub(super) fn shares(jobs: &Jobs) -> BTreeMap<TaskId, BTreeSet<String>> {
 }
 
 /// The catalogue's groups, once it has all jobs.
-pub(super) async fn groups(jobs: &Jobs, with_folders: bool) -> Vec<Group> {
+pub(super) async fn groups(jobs: &Jobs, with_folders: bool) -> Vec<NamedVersion> {
     enter_jobs(jobs).await;
     Catalogue::of(&jobs.cx.node).groups(with_folders).await
 }
 
 /// The images, models and shares of each task.
 #[derive(Debug, Default)]
-pub(super) struct Index {
-    groups: Vec<Group>,
+pub(super) struct NamesByTask {
+    groups: Vec<NamedVersion>,
     /// Each task with the position of a group.
     members: BTreeSet<(TaskId, usize)>,
     pub(super) shares: BTreeMap<TaskId, BTreeSet<String>>,
 }
 
-impl Index {
+impl NamesByTask {
     /// Returns the number of entries too.
     pub(super) async fn read(jobs: &Jobs) -> (Self, usize) {
         let (mut groups, mut members, shares) =
@@ -169,7 +169,7 @@ impl Index {
     }
 
     /// The groups of a task in the repository of `address`. Their only members are the layers that the cache lacks.
-    pub(super) fn groups_of(&self, task: TaskId, address: &Address) -> Vec<&Group> {
+    pub(super) fn groups_of(&self, task: TaskId, address: &ParsedUrl) -> Vec<&NamedVersion> {
         let (places, family) = (
             self.members.range((task, 0)..=(task, usize::MAX)),
             address.family(),
@@ -182,7 +182,7 @@ impl Index {
 }
 
 /// Whether a group is an image whose repository needs no login. Engines send a token even for such an image.
-pub(super) fn is_public_image(group: &Group) -> bool {
+pub(super) fn is_public_image(group: &NamedVersion) -> bool {
     kind_of(&group.target) == Kind::Image && group.audience == Audience::Everybody
 }
 
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_url_names_its_group() {
-        let of = |url| Address::of(url, None).unwrap();
+        let of = |url| ParsedUrl::of(url, None).unwrap();
         for (url, group, kind) in [
             (
                 "https://h/iso/a.iso?%E2%80%A6",
@@ -221,7 +221,7 @@ mod tests {
         let url = |host| format!("https://{host}/v2/a/blobs/{digest}");
         let own = |host| ContentName::new(digest.clone(), &url(host).parse().unwrap()).own_task();
         let tasks = [TaskId::of_digest(&digest), own("r"), own("other")];
-        let groups = tasks.map(|task| Address::of(&url("r"), Some(task)).unwrap().group().0);
+        let groups = tasks.map(|task| ParsedUrl::of(&url("r"), Some(task)).unwrap().group().0);
         assert_eq!(
             groups,
             [

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_content::catalogue::{Group, Member};
+use dfnode_content::catalogue::{NamedVersion, VersionFile};
 use dfnode_node::get::TaskView;
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
 use dfnode_view::content::File;
 
 /// What a host has.
-pub(super) struct Content {
+pub(super) struct HostContent {
     pub(super) tasks: Vec<TaskView>,
-    pub(super) groups: Vec<Group>,
+    pub(super) groups: Vec<NamedVersion>,
     /// The number of files of each pack that is still among the `tasks`.
     pub(super) counts: BTreeMap<TaskId, u32>,
 }
@@ -21,9 +21,9 @@ pub(super) struct Content {
 pub(super) fn expand(
     store: &Store,
     tasks: Vec<TaskView>,
-    mut groups: Vec<Group>,
+    mut groups: Vec<NamedVersion>,
     mut room: usize,
-) -> Content {
+) -> HostContent {
     let (mut packs, mut tasks): (Vec<_>, Vec<_>) =
         tasks.into_iter().partition(|it| store.is_pack(it.task));
     // Hosts with the same packs must expand the same ones.
@@ -57,7 +57,7 @@ pub(super) fn expand(
         let inside = files.filter(|it| it.url.starts_with(&group.name));
         group.members.extend(inside.map(member_of));
     }
-    Content {
+    HostContent {
         tasks,
         groups,
         counts,
@@ -112,8 +112,8 @@ fn files_of(store: &Store, pack: &TaskView) -> Vec<TaskView> {
     files
 }
 
-fn member_of(file: &TaskView) -> Member {
-    Member {
+fn member_of(file: &TaskView) -> VersionFile {
+    VersionFile {
         name: file.url.clone(),
         length: file.done,
         tasks: vec![file.task],

@@ -17,18 +17,18 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::cache::{ClusterReply, Key};
 use super::downloads::Visibility;
-use super::gather::{MAX_KNOWN, RoleProof, Summarize, ask_members};
+use super::gather::{MAX_KNOWN, RoleProof, SummaryRequest, ask_members};
 use super::{View, local, members};
 use crate::actor::Actor;
 use crate::error::Error;
 
 /// Somebody who may look.
-pub(crate) struct Asker {
+pub(crate) struct Viewer {
     pub(crate) view: Arc<View>,
     actor: Actor,
 }
 
-impl Asker {
+impl Viewer {
     /// Anybody may look, but a key without a role is an error.
     pub(crate) fn new(view: Arc<View>, actor: Actor) -> Result<Self, Error> {
         if actor.key().is_some() {
@@ -122,7 +122,7 @@ impl Asker {
             .filter(|it| self.may_see_holders(it))
             .map(|it| it.subject.id.clone())
             .chain(summary.content.aliases());
-        let request = Summarize {
+        let request = SummaryRequest {
             question: question.clone(),
             scope: Scope::all(time.saturating_sub(began.elapsed())),
             only: only.clone(),

@@ -12,7 +12,7 @@ use super::cache::{LazyList, RecentQueries};
 use super::clock::ClockCheck;
 use super::history::History;
 use super::inventory::Inventory;
-use super::names::Index;
+use super::names::NamesByTask;
 use super::processor::ProcessorCheck;
 use crate::context::Context;
 use crate::jobs::Jobs;
@@ -33,7 +33,7 @@ pub(crate) struct View {
     pub(super) disk: LazyList<Option<(u64, u64)>>,
     /// The members that did not answer the last question for an overview, and when that was.
     pub(super) silent: Mutex<Option<(Instant, Names)>>,
-    index: LazyList<Index>,
+    index: LazyList<NamesByTask>,
     pub(super) files: LazyList<Inventory>,
     pub(super) file_count: LazyList<u64>,
     /// Bounds the threads that make pages of content.
@@ -70,9 +70,9 @@ impl View {
         view
     }
 
-    pub(super) async fn index(&self) -> Arc<Index> {
+    pub(super) async fn index(&self) -> Arc<NamesByTask> {
         let jobs = Arc::clone(&self.jobs);
-        let make = async move { Index::read(&jobs).await };
+        let make = async move { NamesByTask::read(&jobs).await };
         self.index.get(&self.cx, make).await
     }
 }

@@ -38,13 +38,13 @@ pub(crate) struct Volumes {
     jobs: Arc<Jobs>,
     /// Locked for the whole of a change, in a task that no caller can cancel.
     trees: tokio::sync::Mutex<Trees>,
-    attempts: Mutex<BTreeMap<PathBuf, Arc<Attempt>>>,
+    attempts: Mutex<BTreeMap<PathBuf, Arc<VolumePreparation>>>,
     /// The last allowlist. It is reused because only requests with the same allowlist share their connections.
     allowlist: Mutex<Arc<Allowlist>>,
 }
 
 /// The preparation of one pod's volume. Pods share downloads in the node, but never an attempt.
-struct Attempt {
+struct VolumePreparation {
     request: PrepareVolume,
     began: Instant,
     asked: Mutex<Instant>,
@@ -69,7 +69,10 @@ impl Volumes {
         volumes
     }
 
-    fn join_or_begin(self: &Arc<Self>, request: PrepareVolume) -> Result<Arc<Attempt>, OpError> {
+    fn join_or_begin(
+        self: &Arc<Self>,
+        request: PrepareVolume,
+    ) -> Result<Arc<VolumePreparation>, OpError> {
         let (mut attempts, now) = (self.attempts.lock(), Instant::now());
         match attempts.get(&request.mount_point) {
             Some(same) if same.request == request => {
@@ -85,7 +88,7 @@ impl Volumes {
             }
             None => {}
         }
-        let attempt = Arc::new(Attempt {
+        let attempt = Arc::new(VolumePreparation {
             request,
             began: now,
             asked: Mutex::new(now),
@@ -109,7 +112,7 @@ impl Volumes {
     }
 
     /// Returns the name of the tree.
-    async fn run(&self, attempt: &Attempt) -> Result<String, Error> {
+    async fn run(&self, attempt: &VolumePreparation) -> Result<String, Error> {
         let (request, progress) = (&attempt.request, &attempt.progress);
         let unwanted = || Error::Failed("the volume was released meanwhile".to_owned());
         let gathering = gather(&self.jobs, request, self.allowlist_of(request), progress);
@@ -137,14 +140,14 @@ impl Volumes {
     }
 
     /// Drops an attempt, and with it the pod's credential.
-    fn forget(&self, attempt: &Arc<Attempt>) {
+    fn forget(&self, attempt: &Arc<VolumePreparation>) {
         attempt.forgotten.cancel();
         let mut attempts = self.attempts.lock();
         attempts.retain(|_, it| !Arc::ptr_eq(it, attempt));
     }
 }
 
-impl Attempt {
+impl VolumePreparation {
     /// Waits until it is forgotten or abandoned.
     async fn unwanted(&self) {
         let deadline = || *self.asked.lock() + ABANDONED_AFTER;

@@ -14,11 +14,11 @@ use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::layout::Cached;
+use super::layout::PinnedVersion;
 use super::room::ROOM_ADVICE;
 use crate::concurrency::InFlight;
 use crate::error::{Error, printable};
-use crate::fetch::{self, Step};
+use crate::fetch::{self, FetchEvent};
 
 /// A file's request, and its length if a listing has named that.
 pub(super) type VolumeFile = (Fetch, Option<u64>);
@@ -60,7 +60,7 @@ pub(super) async fn all(
     node: &Handle,
     wanted: &[VolumeFile],
     progress: &Progress,
-) -> Result<Vec<Cached>, Error> {
+) -> Result<Vec<PinnedVersion>, Error> {
     *progress.0.lock() = Counts {
         files: wanted.iter().map(|(_, length)| (0, *length)).collect(),
         ..Counts::default()
@@ -95,11 +95,13 @@ async fn one(
     (request, length): &VolumeFile,
     progress: &Progress,
     index: usize,
-) -> Result<Cached, GetError> {
-    let watch = |step: Step<'_>| match step {
-        Step::Requested(waits) => drop(progress.0.lock().running.insert(index, waits)),
-        Step::Started(_) => {}
-        Step::Progress(bytes, all) => progress.0.lock().files[index] = (bytes, all.or(*length)),
+) -> Result<PinnedVersion, GetError> {
+    let watch = |step: FetchEvent<'_>| match step {
+        FetchEvent::Requested(waits) => drop(progress.0.lock().running.insert(index, waits)),
+        FetchEvent::Started(_) => {}
+        FetchEvent::Progress(bytes, all) => {
+            progress.0.lock().files[index] = (bytes, all.or(*length));
+        }
     };
     let hold = Mutex::new(UnsavedHold::new(ProtectedFrom::Removal));
     let begun = fetch::begin(node, Caller::POD, request.clone(), &watch).await?;
@@ -117,7 +119,7 @@ async fn one(
         return Err(GetError::Changed);
     }
     counts.done += 1;
-    Ok(Cached {
+    Ok(PinnedVersion {
         task: fetched.task,
         version: fetched.version,
         inode: fetched.inode,

@@ -8,7 +8,7 @@ use dfnode_api::policy::plain;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::text::read_bytes;
 use dfnode_content::share::{List, MAX_LIST_BYTES, on_disk};
-use dfnode_content::{Access, Contents, Selection, Target, resolve};
+use dfnode_content::{ResolvedFiles, Selection, SourceAccess, Target, resolve};
 use dfnode_http::Allowlist;
 use dfnode_http::origin::Origin;
 use dfnode_node::Handle;
@@ -23,7 +23,7 @@ use url::Url;
 use super::download::{self, Progress};
 use super::layout::{Item, Layout};
 use super::request::PrepareVolume;
-use super::room::Lengths;
+use super::room::FilesByLength;
 use crate::error::{Error, printable};
 use crate::jobs::creation::region;
 use crate::jobs::{Jobs, patterns, shares};
@@ -43,7 +43,7 @@ pub(super) async fn gather(
         exclude: patterns(&request.exclude)?,
         ..Selection::default()
     };
-    let mut pod = Pod {
+    let mut pod = PodAccess {
         node: &jobs.cx.node,
         source: at_usual_hub(&jobs.cx.node, request.source.clone()),
         selection: &selection,
@@ -108,7 +108,7 @@ async fn find_share(jobs: &Jobs, url: &Url, allowed: &[String]) -> Result<Addres
 }
 
 /// One pod's access to the source of its volume.
-struct Pod<'a> {
+struct PodAccess<'a> {
     node: &'a Handle,
     source: Fetch,
     selection: &'a Selection,
@@ -118,7 +118,7 @@ struct Pod<'a> {
     binds_files: bool,
 }
 
-impl Pod<'_> {
+impl PodAccess<'_> {
     fn target(&self) -> Target {
         Target::of_url(&self.source.url, self.source.url.path().ends_with('/'))
     }
@@ -137,7 +137,7 @@ impl Pod<'_> {
             )));
         }
         let (mut wanted, mut items, mut lengths) =
-            (Vec::new(), BTreeMap::new(), Lengths::default());
+            (Vec::new(), BTreeMap::new(), FilesByLength::default());
         for file in &contents.files {
             let entry = &file.entry;
             self.check(&entry.url)?;
@@ -209,7 +209,7 @@ impl Pod<'_> {
         // The list is held too, because further pods need it.
         let mut wanted = vec![(Fetch::new(address.url()), None)];
         let (mut items, mut indexes, mut lengths) =
-            (BTreeMap::new(), BTreeMap::new(), Lengths::default());
+            (BTreeMap::new(), BTreeMap::new(), FilesByLength::default());
         for file in list.files.iter().filter(|it| takes(&it.path)) {
             let index = *indexes.entry(file.part).or_insert_with(|| {
                 let part = list.parts[file.part];
@@ -257,7 +257,7 @@ impl Pod<'_> {
         list.map_err(|why| Error::Failed(format!("cannot use the shared folder: {why}")))
     }
 
-    async fn check_room(&self, lengths: Lengths) -> Result<(), Error> {
+    async fn check_room(&self, lengths: FilesByLength) -> Result<(), Error> {
         let store = self.node.hooks().store().ok_or_else(OpError::stopping)?;
         let checked = spawn_blocking(move || lengths.check(&store)).await;
         let checked = checked.map_err(|_| OpError::stopping())?;
@@ -290,7 +290,7 @@ impl Pod<'_> {
     }
 }
 
-impl Access for Pod<'_> {
+impl SourceAccess for PodAccess<'_> {
     type Error = Error;
 
     fn failed(&self, name: String, error: GetError) -> Error {
@@ -339,7 +339,7 @@ impl Access for Pod<'_> {
     }
 }
 
-fn versions(contents: &Contents) -> BTreeSet<(&str, Option<u64>, Option<&str>)> {
+fn versions(contents: &ResolvedFiles) -> BTreeSet<(&str, Option<u64>, Option<&str>)> {
     let files = contents.files.iter();
     files
         .map(|it| (&*it.path, it.entry.length, it.entry.tag.as_deref()))

@@ -12,9 +12,9 @@ pub(super) const ROOM_ADVICE: &str =
 
 /// The listed files of each length, by their tags or else their names. Equal tags may be one file of the cache.
 #[derive(Default)]
-pub(super) struct Lengths(BTreeMap<u64, BTreeSet<String>>);
+pub(super) struct FilesByLength(BTreeMap<u64, BTreeSet<String>>);
 
-impl Lengths {
+impl FilesByLength {
     pub(super) fn add(&mut self, length: u64, tag: &str) {
         self.0.entry(length).or_default().insert(tag.to_owned());
     }

@@ -201,7 +201,7 @@ pub type Counts = [u64; 5];
 /// One host's history. It is stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Ledger {
+pub struct TrafficHistory {
     since_unix_ms: Option<u64>,
     total: Counts,
     /// The steps that had traffic, by their numbers since 1970.
@@ -220,7 +220,7 @@ pub struct Ledger {
     read: Option<(u64, Counts)>,
 }
 
-impl Ledger {
+impl TrafficHistory {
     /// Takes a reading of the process's counters, and returns whether they have grown.
     ///
     /// The growth counts for the time of the reading before, so take one whenever a step of five seconds begins.
@@ -364,7 +364,7 @@ mod tests {
 
     #[test]
     fn savings_outlast_a_restart_and_age() {
-        let mut ledger = Ledger::default();
+        let mut ledger = TrafficHistory::default();
         assert!(ledger.record(100 * DAY, [0, 10, 0, 0, 50]));
         assert!(!ledger.record(100 * DAY + 5000, [0, 10, 0, 0, 40]));
         let stored = serde_json::to_string(&ledger).unwrap();
@@ -372,7 +372,7 @@ mod tests {
             stored
                 .contains(r#""total":[0,10,0,0,50],"steps":{"minutes":{"1728000":[0,10,0,0,50]}"#)
         );
-        let mut ledger: Ledger = serde_json::from_str(&stored).unwrap();
+        let mut ledger: TrafficHistory = serde_json::from_str(&stored).unwrap();
         ledger.record(106 * DAY, [7, 0, 0, 0, 7]);
         let saved = |day: u64| {
             let savings = ledger.savings(day * DAY);
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn a_pin_lowers_no_savings() {
-        let [mut asking, mut other] = [(); 2].map(|()| Ledger::default());
+        let [mut asking, mut other] = [(); 2].map(|()| TrafficHistory::default());
         other.record(DAY, [10, 0, 0, 0, 10]);
         // The host pins 100 bytes, and then delivers them twice.
         for (read, delivered, saved) in
@@ -403,7 +403,7 @@ mod tests {
 
     #[test]
     fn a_history_is_bounded_and_gives_rates() {
-        let mut ledger = Ledger::default();
+        let mut ledger = TrafficHistory::default();
         for step in 0..1000 {
             ledger.record(DAY + step * 5000, [step * 500, 0, 0, 0, 0]);
         }

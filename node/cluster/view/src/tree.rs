@@ -69,16 +69,16 @@ impl Scope {
 
 /// One node's part in a question.
 #[derive(Debug)]
-pub struct Gather {
+pub struct ScatterGather {
     ancestors: Vec<PeerId>,
     suspects: Vec<PeerId>,
     deadline: Now,
-    ranges: Vec<Range>,
+    ranges: Vec<Subtree>,
     dials: VecDeque<PeerId>,
 }
 
 #[derive(Debug)]
-struct Range {
+struct Subtree {
     /// In the order of their ids.
     members: Vec<PeerId>,
     /// The members that may still be dialed.
@@ -97,7 +97,7 @@ enum State {
     Answered,
 }
 
-impl Gather {
+impl ScatterGather {
     /// Begins to ask those of `members`, which are in the order of their ids, that are in `scope`.
     pub fn new(
         now: Now,
@@ -116,7 +116,7 @@ impl Gather {
             let mut candidates = members.to_vec();
             candidates.sort_by_key(|peer| suspects.contains(peer));
             candidates.truncate(if has_time { MAX_DIALED } else { 0 });
-            Range {
+            Subtree {
                 members: members.to_vec(),
                 candidates: candidates.into(),
                 dialing: Vec::new(),
@@ -218,8 +218,8 @@ impl Gather {
     }
 }
 
-fn range_of(ranges: &mut [Range], peer: PeerId) -> Option<&mut Range> {
-    let has_it = |range: &&mut Range| range.members.binary_search(&peer).is_ok();
+fn range_of(ranges: &mut [Subtree], peer: PeerId) -> Option<&mut Subtree> {
+    let has_it = |range: &&mut Subtree| range.members.binary_search(&peer).is_ok();
     ranges.iter_mut().find(has_it)
 }
 
@@ -237,14 +237,14 @@ mod tests {
         PeerId::from_bytes([number; 32])
     }
 
-    fn dials(gather: &mut Gather) -> Vec<PeerId> {
+    fn dials(gather: &mut ScatterGather) -> Vec<PeerId> {
         std::iter::from_fn(|| gather.poll_dial()).collect()
     }
 
     #[test]
     fn another_member_answers_for_a_dead_ones_range() {
         let members = || (0..=64).map(peer);
-        let mut root = Gather::new(START, peer(2), &Scope::all(TIME_LIMIT), members());
+        let mut root = ScatterGather::new(START, peer(2), &Scope::all(TIME_LIMIT), members());
         let heads = dials(&mut root);
         assert_eq!(
             (heads.len(), heads[0], heads[1]),
@@ -263,7 +263,7 @@ mod tests {
         root.handle_failure(now, peer(1));
         let scope = root.handle_connected(now, peer(3)).unwrap();
         assert_eq!(scope.time(), Duration::from_millis(1280));
-        let mut inner = Gather::new(now, peer(3), &scope, members());
+        let mut inner = ScatterGather::new(now, peer(3), &scope, members());
         assert_eq!(dials(&mut inner), [0, 1, 4].map(peer));
         assert_eq!(root.silent().count(), 4);
         root.handle_reply(peer(3));
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_node_without_time_asks_nobody() {
-        let mut gather = Gather::new(START, peer(0), &Scope::all(Duration::ZERO), [peer(1)]);
+        let mut gather = ScatterGather::new(START, peer(0), &Scope::all(Duration::ZERO), [peer(1)]);
         assert_eq!(
             (gather.poll_dial(), gather.poll_timeout(START)),
             (None, None)

@@ -59,14 +59,14 @@ impl Provenance {
 
 /// A name has one entry of each form for each witness, so no user replaces the entry of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct EntryHeader {
     /// A [key](crate::Target::key).
     pub(super) name: String,
     pub(super) form: EntryKind,
     pub(super) witness: Provenance,
 }
 
-impl Head {
+impl EntryHeader {
     pub(super) fn new(name: String, form: EntryKind, witness: &Provenance) -> Self {
         let witness = witness.clone();
         Self {
@@ -125,7 +125,7 @@ pub(super) fn encode(
 /// An entry whose items are still on disk.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
-    pub(super) head: Head,
+    pub(super) head: EntryHeader,
     /// When the source said it, which is the time of the file.
     pub(super) unix_ms: u64,
     pub(super) path: PathBuf,
@@ -155,9 +155,9 @@ impl Entry {
         Some(version)
     }
 
-    pub(super) fn items(&self) -> Items {
+    pub(super) fn items(&self) -> ItemReader {
         let reader = open(&self.path).map(|(_, reader)| reader);
-        Items {
+        ItemReader {
             reader,
             is_whole: false,
         }
@@ -184,13 +184,13 @@ fn open(path: &Path) -> Option<(String, BufReader<File>)> {
 }
 
 /// Reads items one by one, up to any damage.
-pub(super) struct Items {
+pub(super) struct ItemReader {
     reader: Option<BufReader<File>>,
     /// Whether the end mark has been read, which says that the entry lacks no item.
     pub(super) is_whole: bool,
 }
 
-impl Iterator for Items {
+impl Iterator for ItemReader {
     type Item = Item;
 
     fn next(&mut self) -> Option<Item> {

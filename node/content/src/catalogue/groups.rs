@@ -16,7 +16,7 @@ use crate::target::{key_of_place, split_image};
 
 /// One version of an image, a model or a folder.
 #[derive(Debug, Clone)]
-pub struct Group {
+pub struct NamedVersion {
     /// Its [key](Target::key), with a tag or branch if one stands for this version.
     pub name: String,
     /// Its key with the digest or commit.
@@ -35,12 +35,12 @@ pub struct Group {
     pub is_whole: bool,
     /// Its files, and for an image those of each platform whose manifest is here. Of the files that are only in a
     /// pack, it has just the first of each pack, because there can be millions.
-    pub members: Vec<Member>,
+    pub members: Vec<VersionFile>,
 }
 
-/// A file of a [`Group`].
+/// A file of a [`NamedVersion`].
 #[derive(Debug, Clone)]
-pub struct Member {
+pub struct VersionFile {
     /// Its key. That of a layer is `REPOSITORY@DIGEST`.
     pub name: String,
     /// Its length, or zero if the source has named none.
@@ -55,7 +55,7 @@ pub struct Member {
     pub pack: Option<TaskId>,
 }
 
-impl Group {
+impl NamedVersion {
     /// Its other names: with its digest or commit, and for a model without its owner.
     pub fn aliases(&self) -> Vec<String> {
         let short = self.target.place().and_then(|place| {
@@ -72,7 +72,7 @@ impl Group {
     }
 
     /// Its files that `key` names. A model without a revision stands for all revisions.
-    fn named<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Member> {
+    fn named<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a VersionFile> {
         let spellings = [&self.name, &self.exact_name, &self.family];
         let is_model = matches!(self.target, Target::Model(_));
         let path = spellings
@@ -110,7 +110,7 @@ fn covers(key: &str, name: &str) -> bool {
 impl Catalogue {
     /// Reads all images and models, and `with_folders` the folders. That takes time in proportion to their files.
     #[dfnode_base::compiled_once]
-    pub async fn groups(&self, with_folders: bool) -> Vec<Group> {
+    pub async fn groups(&self, with_folders: bool) -> Vec<NamedVersion> {
         self.with_disk(move |shelf, store| groups(shelf, store, with_folders))
             .await
     }
@@ -255,7 +255,7 @@ impl Catalogue {
     }
 }
 
-fn groups(shelf: &EntryStore, store: &Store, with_folders: bool) -> Vec<Group> {
+fn groups(shelf: &EntryStore, store: &Store, with_folders: bool) -> Vec<NamedVersion> {
     // The entries of each version and source, the newest first, and the tags and branches of each.
     let (mut versions, mut tags) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     let (mut newest, mut asked) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
@@ -339,11 +339,11 @@ fn groups(shelf: &EntryStore, store: &Store, with_folders: bool) -> Vec<Group> {
 }
 
 /// `group` under each of its tags or branches.
-fn tagged(group: &Group, tags: &[Entry]) -> Vec<Group> {
+fn tagged(group: &NamedVersion, tags: &[Entry]) -> Vec<NamedVersion> {
     let names: BTreeSet<_> = tags.iter().map(|it| &it.head.name).collect();
     let rename = |name: &String| {
         let own = || tags.iter().filter(|it| it.head.name == *name);
-        let mut group = Group {
+        let mut group = NamedVersion {
             name: name.clone(),
             confirmed_unix_ms: own().map(|it| it.unix_ms).max(),
             ..group.clone()
@@ -374,9 +374,9 @@ fn group(
     name: &str,
     entries: &[Entry],
     whole: &mut BTreeSet<String>,
-) -> Option<Group> {
+) -> Option<NamedVersion> {
     let target: Target = name.parse().ok()?;
-    let mut group = Group {
+    let mut group = NamedVersion {
         name: name.to_owned(),
         exact_name: name.to_owned(),
         confirmed_unix_ms: None,
@@ -395,7 +395,7 @@ fn group(
                 .iter()
                 .enumerate()
                 .filter(|(_, it)| is_here && !it.tasks.is_empty());
-            group.members.extend(parts.map(|(index, item)| Member {
+            group.members.extend(parts.map(|(index, item)| VersionFile {
                 is_manifest: index == 0,
                 ..member(
                     store,
@@ -429,10 +429,10 @@ fn was_fetched(entries: &[Entry]) -> bool {
         .any(|it| matches!(it.head.form, EntryKind::Asked | EntryKind::Job))
 }
 
-fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeSet<String>) {
+fn add_files(group: &mut NamedVersion, store: &Store, entries: &[Entry], whole: &BTreeSet<String>) {
     let place = group.target.place();
     let is_commit = place.as_ref().is_some_and(|it| is_hash(&it.revision));
-    let (mut members, mut optional) = (BTreeMap::<_, Member>::new(), BTreeSet::new());
+    let (mut members, mut optional) = (BTreeMap::<_, VersionFile>::new(), BTreeSet::new());
     let (mut is_listed, mut lacks_folder, mut packs) = (false, false, BTreeSet::new());
     for entry in entries {
         if is_listed && !is_commit && entry.head.form != EntryKind::Asked {
@@ -459,11 +459,11 @@ fn add_files(group: &mut Group, store: &Store, entries: &[Entry], whole: &BTreeS
         is_listed |= items.is_whole && entry.head.name == group.name;
     }
     group.members = members.into_values().collect();
-    let has = |it: &Member| it.is_whole || optional.contains(&it.name);
+    let has = |it: &VersionFile| it.is_whole || optional.contains(&it.name);
     group.is_whole = is_listed && !lacks_folder && group.members.iter().all(has);
 }
 
-fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
+fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> VersionFile {
     // A pin may keep a version whose place a later one has taken.
     let aside = item
         .tasks
@@ -477,7 +477,7 @@ fn member(store: &Store, entry: &Entry, name: String, item: &Item) -> Member {
     let in_pack = |file: &TaskId| Some((*file, store.locate(*file, None)?.pack()?));
     let (file, pack) = item.tasks.first().and_then(in_pack).unzip();
     tasks.extend(file.filter(|it| !tasks.contains(it)));
-    Member {
+    VersionFile {
         name,
         length: item.length,
         tasks,

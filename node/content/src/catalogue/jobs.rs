@@ -7,7 +7,7 @@ use dfnode_node::get::Fetch;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
-use super::entry::{EntryKind, Head, Item, Provenance, below};
+use super::entry::{EntryHeader, EntryKind, Item, Provenance, below};
 use super::entry_store::EntryStore;
 use super::listings::{put_branch, relative, source_of};
 use super::{Catalogue, images, marks};
@@ -184,7 +184,7 @@ fn put_job(
         if let Some(file) = files.at_or_below(&listed).find(|it| it.0 == listed) {
             let top = key_of_place(&place.at(&place.revision, ""));
             return shelf.add(
-                &Head::new(top, EntryKind::Asked, &witness),
+                &EntryHeader::new(top, EntryKind::Asked, &witness),
                 item(&target.family(), file),
             );
         }
@@ -197,7 +197,7 @@ fn put_job(
         return Ok(());
     }
     shelf.put_each(
-        &Head::new(name, EntryKind::Job, &witness),
+        &EntryHeader::new(name, EntryKind::Job, &witness),
         items,
         !resolved.is_filtered,
         unix_ms,

@@ -66,7 +66,7 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use self::entry_store::EntryStore;
-pub use self::groups::{Group, Member};
+pub use self::groups::{NamedVersion, VersionFile};
 pub use self::jobs::{JobFile, JobFiles, Resolved};
 pub(crate) use self::marks::LookupOnly;
 pub use self::presence::look_for;

@@ -12,7 +12,7 @@ use url::{Position, Url};
 
 use super::entry::Item;
 use super::listings::source_of;
-use super::search::{Asker, Presence};
+use super::search::{EntryVisibility, Presence};
 use super::{Catalogue, images};
 use crate::Target;
 use crate::image::ImageName;
@@ -54,7 +54,7 @@ pub async fn look_for(
         if is_one_version {
             break;
         }
-        let asker = Asker {
+        let asker = EntryVisibility {
             who,
             user,
             source: source_of(&node.hooks().normalized(url).await),

@@ -10,7 +10,7 @@ mod histories;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_api::stale_if_error::{FallbackReason, Meaning};
+use dfnode_api::stale_if_error::{FallbackReason, StaleResolution};
 
 /// What a job adds to its number. A host that is cut off never counts that far, so only a host that knew of the job can
 /// outrank it.
@@ -20,14 +20,14 @@ const MAX_REMEMBERED: usize = 8;
 
 /// Says that a source has named a version.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct VersionClaim {
     pub(crate) version: String,
     /// It is higher than that of every other version that its writer knew of.
     pub(crate) number: u64,
     pub(crate) is_pinned: bool,
 }
 
-impl Claim {
+impl VersionClaim {
     /// The claim of a host that has just seen `version`, and knows of these claims.
     pub(crate) fn after(known: &[Self], version: &str) -> Self {
         let least = |it: &Self| it.number.saturating_add(u64::from(it.version != version));
@@ -40,8 +40,8 @@ impl Claim {
 }
 
 /// Each version once, the latest first. Of equal numbers the pinned one counts as later, and then the higher version.
-pub(crate) fn in_order(claims: &[Claim]) -> Vec<Claim> {
-    let mut versions = BTreeMap::<_, Claim>::new();
+pub(crate) fn in_order(claims: &[VersionClaim]) -> Vec<VersionClaim> {
+    let mut versions = BTreeMap::<_, VersionClaim>::new();
     for claim in claims {
         let merged = versions
             .entry(&claim.version)
@@ -55,7 +55,7 @@ pub(crate) fn in_order(claims: &[Claim]) -> Vec<Claim> {
 }
 
 /// The versions that a name may mean, the latest first.
-pub(crate) fn candidates(claims: &[Claim]) -> Vec<Claim> {
+pub(crate) fn candidates(claims: &[VersionClaim]) -> Vec<VersionClaim> {
     let mut all = in_order(claims);
     let pins: Vec<_> = claims.iter().filter(|it| it.is_pinned).cloned().collect();
     if let Some(oldest) = in_order(&pins).last() {
@@ -65,7 +65,7 @@ pub(crate) fn candidates(claims: &[Claim]) -> Vec<Claim> {
 }
 
 /// The claims that a host keeps: the latest ones, and the version that the name has `meant` so far.
-pub(crate) fn remembered(claims: &[Claim], meant: Option<&str>) -> Vec<Claim> {
+pub(crate) fn remembered(claims: &[VersionClaim], meant: Option<&str>) -> Vec<VersionClaim> {
     let mut all = in_order(claims);
     if let Some(at @ MAX_REMEMBERED..) = all.iter().position(|it| Some(&*it.version) == meant) {
         all.swap(at, MAX_REMEMBERED - 1);
@@ -75,15 +75,15 @@ pub(crate) fn remembered(claims: &[Claim], meant: Option<&str>) -> Vec<Claim> {
 }
 
 /// Decides what a name means. The caller examines one version after the other, for as long as it is asked to.
-pub(crate) struct Choice {
-    pub(crate) candidates: Vec<Claim>,
+pub(crate) struct VersionChooser {
+    pub(crate) candidates: Vec<VersionClaim>,
     lacking: Vec<Option<usize>>,
     /// The latest version, if a block has taken it from the candidates.
     blocked: Option<String>,
 }
 
-impl Choice {
-    pub(crate) fn among(claims: &[Claim]) -> Self {
+impl VersionChooser {
+    pub(crate) fn among(claims: &[VersionClaim]) -> Self {
         Self {
             candidates: candidates(claims),
             lacking: Vec::new(),
@@ -104,7 +104,7 @@ impl Choice {
     }
 
     /// The version to examine next, unless the answer is clear.
-    pub(crate) fn open(&self) -> Option<&Claim> {
+    pub(crate) fn open(&self) -> Option<&VersionClaim> {
         if self.candidates.len() == 1 || self.lacking.contains(&Some(0)) {
             return None;
         }
@@ -116,14 +116,14 @@ impl Choice {
         self.lacking.push(lacking);
     }
 
-    pub(crate) fn meaning(&self, name: String) -> Option<Meaning> {
+    pub(crate) fn meaning(&self, name: String) -> Option<StaleResolution> {
         let whole = self.lacking.iter().position(|it| *it == Some(0));
         let listed = self.lacking.iter().position(Option::is_some);
         let at = whole.or(listed).unwrap_or(0);
         let chosen = self.candidates.get(at)?;
         let incomplete = (at > 0).then(|| self.candidates[0].version.clone());
         let passed_over = self.blocked.clone().or(incomplete);
-        Some(Meaning {
+        Some(StaleResolution {
             name,
             version: chosen.version.clone(),
             is_pinned: chosen.is_pinned,

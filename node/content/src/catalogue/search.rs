@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_node::ops::Principal;
-use dfnode_node::store::{Located, Store};
+use dfnode_node::store::{LocatedVersion, Store};
 use dfnode_source::hubs::is_hash;
 use dfnode_tracker::TaskId;
 
@@ -35,7 +35,7 @@ impl Presence {
 }
 
 /// Decides which entries say what a name means to somebody.
-pub(super) struct Asker {
+pub(super) struct EntryVisibility {
     pub(super) who: Principal,
     pub(super) user: u32,
     /// The endpoint that its download would use.
@@ -46,7 +46,7 @@ pub(super) struct Asker {
     pub(super) since: u64,
 }
 
-impl Asker {
+impl EntryVisibility {
     /// Another user's entry counts only for the same source, because any user can run a server of its own.
     pub(super) fn believes(&self, witness: &Provenance) -> bool {
         let is_trusted = witness
@@ -235,7 +235,7 @@ impl Search<'_> {
 
 /// The task or pack that has all of `item`, in a version that is not known to be outdated.
 pub(super) fn holder(store: &Store, entry: &Entry, item: &Item) -> Option<TaskId> {
-    let is_current = |found: &Located| {
+    let is_current = |found: &LocatedVersion| {
         let listed = dfnode_base::ambient::unix_millis().saturating_sub(entry.unix_ms);
         Some(found.version) != item.outdated
             || store.clock().age_of(found.validated_at_ms).as_millis() <= u128::from(listed)

@@ -7,10 +7,10 @@ use dfnode_node::ops::Principal;
 use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
-use super::entry::{EntryKind, Head, Item, Provenance};
+use super::entry::{EntryHeader, EntryKind, Item, Provenance};
 use super::entry_store::EntryStore;
 use super::groups::counts_for_operators;
-use super::search::Asker;
+use super::search::EntryVisibility;
 
 fn shelf() -> (TempDir, EntryStore) {
     let folder = tempfile::tempdir().unwrap();
@@ -18,8 +18,8 @@ fn shelf() -> (TempDir, EntryStore) {
     (folder, shelf)
 }
 
-fn head(name: &str, form: EntryKind) -> Head {
-    Head::new(name.to_owned(), form, &Provenance::default())
+fn head(name: &str, form: EntryKind) -> EntryHeader {
+    EntryHeader::new(name.to_owned(), form, &Provenance::default())
 }
 
 fn item(path: &str) -> Item {
@@ -135,7 +135,7 @@ fn no_user_defines_a_name_for_another() {
         (Some("other"), None, true, false, true),
         (Some("other"), None, true, true, false),
     ] {
-        let asker = Asker {
+        let asker = EntryVisibility {
             who: Principal::User(Caller { uid: 7 }),
             user: 7,
             source: "hub".to_owned(),

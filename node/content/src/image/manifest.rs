@@ -10,7 +10,7 @@ const MAX_LISTED: usize = 1024;
 
 /// A manifest, configuration or layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct ImagePart {
     /// Its digest.
     pub digest: Digest,
     /// Its length.
@@ -127,7 +127,7 @@ fn for_platforms(
 ///
 /// # Errors
 /// With a message for the user.
-pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
+pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<ImagePart>, String> {
     let manifest = Manifest::parse(bytes).filter(|it| it.all().all(|part| part.size.is_some()));
     let Manifest {
         config,
@@ -147,7 +147,7 @@ pub fn listed(bytes: &[u8], platforms: &[String]) -> Result<Vec<Part>, String> {
         .map(|it| (it, true))
         .chain(blobs.map(|it| (it, false)));
     let part = |(listed, is_manifest): (Descriptor, bool)| match listed.digest.parse() {
-        Ok(digest @ Digest::Sha256(_)) => Ok(Part {
+        Ok(digest @ Digest::Sha256(_)) => Ok(ImagePart {
             digest,
             length: listed.size.unwrap_or_default(),
             is_manifest,

@@ -9,7 +9,7 @@ pub mod shared;
 mod stored_logins;
 
 pub use self::login::RegistryLogin;
-pub use self::manifest::{Part, listed as listed_parts};
+pub use self::manifest::{ImagePart, listed as listed_parts};
 pub use self::name::{DOCKER_HUB, ImageName, ParseImageError};
 pub use self::reader::ImageReader;
 pub use self::stored_logins::StoredLogin;

@@ -19,14 +19,14 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::login::{Authorization, RegistryLogin, failed, refusal};
-use super::manifest::{Part, by_platform, listed, listed_manifests, own_platform};
+use super::manifest::{ImagePart, by_platform, listed, listed_manifests, own_platform};
 use super::name::ImageName;
 use crate::catalogue::LookupOnly;
 use crate::registry::anonymous::token_url;
-use crate::registry::authorize::{self, Verdict};
-use crate::registry::outage::Unconfirmed;
+use crate::registry::authorize::{self, AuthorizationResult};
+use crate::registry::outage::StaleMarker;
 use crate::registry::recording::{self, AnonymousToken};
-use crate::registry::{Base, ContentPath, Registries, for_job, manifest, probe, tag};
+use crate::registry::{Base, ContentPath, RegistryState, for_job, manifest, probe, tag};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
 
@@ -40,7 +40,7 @@ const UNREADABLE: &str = "the manifest is too long, or broke off";
 
 /// Reads one image on behalf of one user.
 pub struct ImageReader {
-    registries: Arc<Registries>,
+    registries: Arc<RegistryState>,
     name: ImageName,
     login: RegistryLogin,
     authorization: Mutex<Authorization>,
@@ -48,7 +48,7 @@ pub struct ImageReader {
     /// Set once the registry has named a token server whose tokens do not show that content is public.
     unknown_realm: OnceLock<()>,
     /// Set if the cluster has resolved the tag, because the registry is down.
-    unconfirmed: OnceLock<Unconfirmed>,
+    unconfirmed: OnceLock<StaleMarker>,
     /// What the named manifest lists [by platform](by_platform).
     platforms: OnceLock<Vec<String>>,
 }
@@ -79,7 +79,7 @@ impl ImageReader {
             what: error.to_string(),
         })?;
         Ok(Self {
-            registries: Registries::new(Arc::new(client)),
+            registries: RegistryState::new(Arc::new(client)),
             name,
             authorization: Mutex::new(Authorization::new(&login)),
             login,
@@ -102,7 +102,7 @@ impl ImageReader {
     /// # Errors
     /// If the registry fails or refuses, or the image is unusable.
     #[dfnode_base::compiled_once]
-    pub async fn parts(&self, platforms: &[String]) -> Result<Vec<Part>, GetError> {
+    pub async fn parts(&self, platforms: &[String]) -> Result<Vec<ImagePart>, GetError> {
         let own = [own_platform()];
         let platforms = if platforms.is_empty() {
             &own
@@ -110,7 +110,7 @@ impl ImageReader {
             platforms
         };
         let mut references = VecDeque::from([self.name.reference.clone()]);
-        let mut parts = Vec::<Part>::new();
+        let mut parts = Vec::<ImagePart>::new();
         for _ in 0..MAX_MANIFESTS {
             let Some(reference) = references.pop_front() else {
                 return Ok(parts);
@@ -125,7 +125,7 @@ impl ImageReader {
                 let (expected, got) = (reference, digest.to_string());
                 return Err(GetError::DigestMismatch { expected, got });
             }
-            parts.push(Part {
+            parts.push(ImagePart {
                 digest,
                 length,
                 is_manifest: true,
@@ -169,14 +169,14 @@ impl ImageReader {
     }
 
     /// The notes that a job carries for the image, after it has read these `parts`. The named manifest is the first.
-    pub(crate) async fn notes(&self, parts: &[&Part]) -> Vec<JobNote> {
+    pub(crate) async fn notes(&self, parts: &[&ImagePart]) -> Vec<JobNote> {
         let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
         let parts: Vec<_> = parts.iter().map(|part| self.path(part)).collect();
         for_job::notes(&self.registries, &self.name.origin, &named, &parts).await
     }
 
     /// The claims of a job that has just listed these `parts`.
-    pub(crate) async fn claims(&self, parts: &[&Part]) -> Vec<JobNote> {
+    pub(crate) async fn claims(&self, parts: &[&ImagePart]) -> Vec<JobNote> {
         let node = &self.registries.client.node;
         let platforms = self.platforms.get_or_init(Vec::new);
         tag::for_job(node, &self.name, parts, platforms, self.is_unconfirmed()).await
@@ -196,12 +196,12 @@ impl ImageReader {
     }
 
     /// The URL of a part.
-    pub(crate) fn url(&self, part: &Part) -> Result<Url, GetError> {
+    pub(crate) fn url(&self, part: &ImagePart) -> Result<Url, GetError> {
         let url = self.name.origin.url(&self.path(part));
         url.ok_or_else(|| failed("the path is invalid"))
     }
 
-    fn path(&self, part: &Part) -> String {
+    fn path(&self, part: &ImagePart) -> String {
         let kind = if part.is_manifest {
             "manifests"
         } else {
@@ -216,7 +216,7 @@ impl ImageReader {
     /// # Errors
     /// If the registry fails or refuses.
     #[dfnode_base::compiled_once]
-    pub async fn request(&self, part: &Part) -> Result<(Fetch, Option<u64>), GetError> {
+    pub async fn request(&self, part: &ImagePart) -> Result<(Fetch, Option<u64>), GetError> {
         let (registries, origin) = (&self.registries, &self.name.origin);
         let target = self.path(part);
         let path = ContentPath::of(&target).ok_or_else(|| failed("the digest is not sha256"))?;
@@ -230,13 +230,17 @@ impl ImageReader {
             registries.authorizations.remove(key);
             let verdict = authorize::check(registries, origin, &request, path, key, None);
             let (source, length) = match verdict.await {
-                Verdict::Allowed { length } => (SourcePolicy::Auto, Some(length)),
-                Verdict::Noted { .. } => (SourcePolicy::Never, None),
-                Verdict::Denied(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
+                AuthorizationResult::Allowed { length } => (SourcePolicy::Auto, Some(length)),
+                AuthorizationResult::Noted { .. } => (SourcePolicy::Never, None),
+                AuthorizationResult::Denied(answer)
+                    if answer.status() == StatusCode::UNAUTHORIZED =>
+                {
                     self.log_in(&request, *answer, &mut has_logged_in).await?;
                     continue;
                 }
-                Verdict::Denied(_) | Verdict::Failed(_) | Verdict::Unclear => {
+                AuthorizationResult::Denied(_)
+                | AuthorizationResult::Failed(_)
+                | AuthorizationResult::Unclear => {
                     let answer = self.send(&probe::about(&request, path)).await?;
                     // An empty layer has no first byte.
                     let is_empty =
@@ -267,8 +271,8 @@ impl ImageReader {
             let fetching = manifest::fetch(&self.registries, &self.name.origin, &request, path);
             let is_unnamed = match Box::pin(fetching).await {
                 Ok(answer) => {
-                    if path.is_tag() && answer.extensions().get::<Unconfirmed>().is_some() {
-                        let _ = self.unconfirmed.set(Unconfirmed);
+                    if path.is_tag() && answer.extensions().get::<StaleMarker>().is_some() {
+                        let _ = self.unconfirmed.set(StaleMarker);
                     }
                     return Ok(answer.into_body());
                 }

@@ -55,7 +55,7 @@ struct Stored {
 }
 
 /// The search for one repository's login.
-struct Search {
+struct LoginSearch {
     registry: String,
     /// `/REPOSITORY/`.
     path: String,
@@ -73,7 +73,7 @@ impl StoredLogin {
 
     async fn find_in(files: &[PathBuf], image: &ImageName) -> Self {
         let registry = image.registry();
-        let mut search = Search {
+        let mut search = LoginSearch {
             registry: registry.clone(),
             path: image.folder.replacen("/v2/", "/", 1) + "/",
             faults: Vec::new(),
@@ -127,7 +127,7 @@ fn usual_files() -> Vec<PathBuf> {
     files.into_iter().flatten().collect()
 }
 
-impl Search {
+impl LoginSearch {
     fn read(&mut self, file: &Path) -> Option<Logins> {
         let name = file.display();
         match std::fs::File::open(file).and_then(|file| text::read(file, MAX_FILE_BYTES)) {

@@ -17,7 +17,7 @@ use super::authorization_cache::Key;
 use super::outage::{HasAlternative, Responder, WasAuthorized};
 use super::probe::ProbeResponse;
 use super::timeouts::ArrivalTime;
-use super::{ContentPath, Registries, probe, recording};
+use super::{ContentPath, RegistryState, probe, recording};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, url_of};
 
@@ -25,7 +25,7 @@ use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, 
 const TOGETHER: Duration = Duration::from_millis(500);
 
 /// The result of an authorization check.
-pub enum Verdict {
+pub enum AuthorizationResult {
     /// The client is authorized.
     Allowed {
         /// The blob's length.
@@ -50,16 +50,16 @@ pub enum Verdict {
 /// blob's beginning instead of one byte, and leaves the response to the node.
 #[dfnode_base::compiled_once]
 pub async fn check(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
     key: Key,
     claim: Option<&Claim>,
-) -> Verdict {
+) -> AuthorizationResult {
     let max_age = max_age(registries, origin, request, path);
     if let Some(length) = registries.authorizations.fresh(key, max_age) {
-        return Verdict::Allowed { length };
+        return AuthorizationResult::Allowed { length };
     }
     let deadline = probe::busy_deadline();
     let came = ArrivalTime(Instant::now());
@@ -69,7 +69,7 @@ pub async fn check(
         .authorizations
         .fresh(key, max_age + came.0.elapsed())
     {
-        return Verdict::Allowed { length };
+        return AuthorizationResult::Allowed { length };
     }
     registries.client.report(Event::AuthorizationCheck);
     let known = registries.authorizations.known(key);
@@ -86,14 +86,14 @@ pub async fn check(
     let answered = match Box::pin(asking).await {
         Responder::Registry(answered) => *answered,
         Responder::Notes(content) => {
-            return Verdict::Noted {
+            return AuthorizationResult::Noted {
                 length: content.length,
             };
         }
     };
     match (answered, known) {
         (Ok(last), Some(length)) if is_unavailable(last.answer.status()) => {
-            Verdict::Allowed { length }
+            AuthorizationResult::Allowed { length }
         }
         (Ok(last), _) => {
             let Some(content) = probe::granted(&last.answer, path) else {
@@ -108,15 +108,15 @@ pub async fn check(
                 Some(claim) => claim.response().put_redirected(last.answer, last.redirects),
                 None => drain(last.answer).await,
             }
-            Verdict::Allowed { length }
+            AuthorizationResult::Allowed { length }
         }
         (Err(error), Some(length)) => {
             debug!(host = %origin.authority, %error, "the registry is down; using a cached authorization");
-            Verdict::Allowed { length }
+            AuthorizationResult::Allowed { length }
         }
         // A slow registry may still answer the original request. The client would wait without a proxy too.
-        (Err(UpstreamError::Silent(_)), None) => Verdict::Unclear,
-        (Err(error), None) => Verdict::Failed(error),
+        (Err(UpstreamError::Silent(_)), None) => AuthorizationResult::Unclear,
+        (Err(error), None) => AuthorizationResult::Failed(error),
     }
 }
 
@@ -152,7 +152,7 @@ async fn send(
 /// How old an authorization may be. It includes the blob's length, which the registry may have given wrongly. So a pull
 /// of a whole blob asks again, unless the cache has all of it and the two lengths can be compared.
 fn max_age(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
@@ -183,12 +183,12 @@ pub fn holds_for_any_range(answer: &Response<Body>) -> bool {
     }
 }
 
-fn refuse(registries: &Registries, key: Key, mut last: FinalResponse) -> Verdict {
+fn refuse(registries: &RegistryState, key: Key, mut last: FinalResponse) -> AuthorizationResult {
     registries.authorizations.remove(key);
     // The client must see redirects itself. Other statuses may apply only to the one-byte range.
     if last.was_redirected() || !holds_for_any_range(&last.answer) {
-        return Verdict::Unclear;
+        return AuthorizationResult::Unclear;
     }
     strip(last.answer.headers_mut());
-    Verdict::Denied(Box::new(last.answer))
+    AuthorizationResult::Denied(Box::new(last.answer))
 }

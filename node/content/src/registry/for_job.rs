@@ -6,14 +6,14 @@ use dfnode_node::notes::{Note, Reach};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::Registries;
-use super::images::{INDEX, REGISTRY_NOTE, Record, for_all_note, note_name};
+use super::RegistryState;
+use super::images::{INDEX, ImageNote, REGISTRY_NOTE, for_all_note, note_name};
 use crate::catalogue::notes::claims::HAS_CLAIM;
 use crate::upstream::ANSWER_LIMIT;
 
 /// Waits for the notes of the reads so far. Returns whether they keep the `image` at this path from being served.
 pub(crate) async fn is_private(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     image: &str,
 ) -> Option<bool> {
@@ -27,13 +27,13 @@ pub(crate) async fn is_private(
         .await
         .pop()?
         .own?;
-    Some(!note.travels || Record::of(&note)?.content.is_none())
+    Some(!note.travels || ImageNote::of(&note)?.content.is_none())
 }
 
 /// `image` is the path of the image, and `parts` are those of its digests, the named one first. `registries` must have
 /// served only this image.
 pub(crate) async fn notes(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     image: &str,
     parts: &[String],
@@ -54,7 +54,7 @@ pub(crate) async fn notes(
         .collect();
     let is_served = |note: &Option<Note>| {
         note.as_ref()
-            .and_then(|it| Record::of(it)?.content)
+            .and_then(|it| ImageNote::of(it)?.content)
             .is_some()
     };
     let lacking = notes
@@ -84,8 +84,8 @@ pub(crate) async fn notes(
 /// Points a tag's note to the job's manifest, because a pull may have moved it meanwhile. Returns its name for the clients
 /// that accept only the type of that manifest.
 fn fix_tag(tag: &mut Note, manifest: &Note, path: &str) -> Option<String> {
-    let mut record = Record::of(tag)?;
-    let content = record.content.and(Record::of(manifest)?.content)?;
+    let mut record = ImageNote::of(tag)?;
+    let content = record.content.and(ImageNote::of(manifest)?.content)?;
     let name = note_name(path, &content.media_type);
     record.content = Some(content);
     tag.text = record.to_note().text;

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ContentPath;
-use super::pending::Count;
+use super::pending::PendingGuard;
 use crate::image::DOCKER_HUB;
 use crate::image::manifest::Manifest;
 use crate::upstream::ExpiringMap;
@@ -43,7 +43,7 @@ const MAX_BURST: usize = 8192;
 
 /// A manifest or blob.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Content {
+pub struct DescribedContent {
     /// Its digest.
     pub digest: String,
     pub(crate) length: u64,
@@ -53,9 +53,9 @@ pub struct Content {
 
 /// The text of a note.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct ImageNote {
     /// `None` if the note only withdraws a public one.
-    pub(crate) content: Option<Content>,
+    pub(crate) content: Option<DescribedContent>,
     /// The [repository](NoteKey::repository) that gave it without a login.
     pub(crate) public_in: Option<String>,
     /// Whether the registry has said if this is public. Releases up to 0.5.0 let a manifest's answer stand for its parts.
@@ -63,7 +63,7 @@ pub(crate) struct Record {
     pub(crate) is_checked: bool,
 }
 
-impl Record {
+impl ImageNote {
     pub(crate) fn of(note: &Note) -> Option<Self> {
         serde_json::from_str(&note.text).ok()
     }
@@ -163,14 +163,14 @@ pub(crate) struct ObservedResponse {
     /// Whether `--outage-pulls all` was set when the client asked.
     pub(crate) is_for_all: bool,
     /// `None` if the client was refused.
-    pub(crate) given: Option<Content>,
+    pub(crate) given: Option<DescribedContent>,
     /// Whether the refusal was a denial, and not a mere 404.
     pub(crate) is_denied: bool,
     pub(crate) at: Instant,
     /// How often the node's own question about it has been repeated.
     pub(crate) retries: usize,
     /// Lets a look-up wait for the note of content that was given.
-    pub(crate) pending_note: Option<Arc<Count>>,
+    pub(crate) pending_note: Option<Arc<PendingGuard>>,
 }
 
 impl ObservedResponse {
@@ -182,7 +182,7 @@ impl ObservedResponse {
 
 /// The manifest with which a pull began.
 #[derive(Clone)]
-struct Root {
+struct RootManifest {
     tag: Option<String>,
 }
 
@@ -200,7 +200,7 @@ pub struct Images {
     waiting: Mutex<BTreeMap<Origin, Vec<ObservedResponse>>>,
     /// Signals that a refusal has joined a queue.
     refused: Notify,
-    roots: ExpiringMap<Part, Root>,
+    roots: ExpiringMap<Part, RootManifest>,
     /// The repositories that refused a request without a login, and whether they gave that content to a client.
     pub(crate) closed: ExpiringMap<(Origin, String), bool>,
     /// The registries that sent a client to their token server, and have seen no token since.
@@ -272,7 +272,7 @@ impl Images {
 
     /// Attributes the manifest at `path`, and what its `bytes` list, to the image that is being pulled.
     pub fn attribute(&self, origin: &Origin, path: ContentPath<'_>, digest: &str, bytes: &[u8]) {
-        let root = self.root_of(origin, path).unwrap_or_else(|| Root {
+        let root = self.root_of(origin, path).unwrap_or_else(|| RootManifest {
             tag: path.is_tag().then(|| path.reference.to_owned()),
         });
         let manifest = Manifest::parse(bytes).unwrap_or_default();
@@ -296,7 +296,7 @@ impl Images {
         format!("{host}/{}{}", path.repository, tag.unwrap_or_default())
     }
 
-    fn root_of(&self, origin: &Origin, path: ContentPath<'_>) -> Option<Root> {
+    fn root_of(&self, origin: &Origin, path: ContentPath<'_>) -> Option<RootManifest> {
         self.roots.get(&part(origin, path, path.reference))
     }
 }
@@ -328,10 +328,11 @@ impl ImagePart {
     #[doc(hidden)]
     pub fn all_of(notes: Vec<Note>) -> Vec<Self> {
         let parts = notes.into_iter().filter_map(|note| {
-            let Record {
+            let ImageNote {
                 content, public_in, ..
-            } = Record::of(&note)?;
-            let Content { digest, length, .. } = content.filter(|_| !note.label.is_empty())?;
+            } = ImageNote::of(&note)?;
+            let DescribedContent { digest, length, .. } =
+                content.filter(|_| !note.label.is_empty())?;
             Some(Self {
                 is_image_public: public_in
                     .as_ref()
@@ -355,8 +356,8 @@ mod tests {
 
     #[test]
     fn a_record_keeps_its_bytes() {
-        let record = Record {
-            content: Some(Content {
+        let record = ImageNote {
+            content: Some(DescribedContent {
                 digest: "d".to_owned(),
                 length: 1,
                 media_type: "m".to_owned(),
@@ -366,7 +367,7 @@ mod tests {
         };
         let text = r#"{"content":{"digest":"d","length":1,"media_type":"m"},"public_in":"r"}"#;
         assert_eq!(record.to_note().text, text);
-        assert_eq!(Record::of(&Note::new(text.to_owned())), Some(record));
+        assert_eq!(ImageNote::of(&Note::new(text.to_owned())), Some(record));
     }
 
     #[test]

@@ -17,9 +17,9 @@ use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::images::Content;
+use super::images::DescribedContent;
 use super::outage::{self, HasAlternative, Responder};
-use super::{ContentPath, Registries, probe, recording};
+use super::{ContentPath, RegistryState, probe, recording};
 use crate::catalogue::Catalogue;
 use crate::image::manifest::Manifest;
 use crate::upstream::credential::for_source;
@@ -48,7 +48,7 @@ pub enum ManifestError {
 /// Returns the verified manifest that `request` names, with the registry's headers.
 #[dfnode_base::compiled_once]
 pub async fn fetch(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
@@ -126,7 +126,7 @@ pub async fn fetch(
 
 /// Repeats `question` as a GET for a registry that names no digest. Returns the head that another registry would send.
 async fn head_by_hashing(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     question: &Request<()>,
 ) -> Option<Response<Body>> {
@@ -147,11 +147,11 @@ async fn head_by_hashing(
 
 /// Enters the manifest that `request` has got in the catalogue, and notes it for outages if the registry has named it.
 pub(crate) async fn remember(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
-    content: Content,
+    content: DescribedContent,
     bytes: &Bytes,
     is_confirmed: bool,
 ) {
@@ -180,7 +180,7 @@ pub(crate) async fn remember(
 
 /// `delay` is the time that the registry has just needed.
 async fn read(
-    registries: &Registries,
+    registries: &RegistryState,
     get: GetRequest,
     length: u64,
     delay: Duration,

@@ -30,7 +30,7 @@ pub use self::path::{ContentPath, tasks_at};
 use crate::upstream::{Client, KeyedLocks};
 
 /// What one [`Client`] has lately learned from registries.
-pub struct Registries {
+pub struct RegistryState {
     pub(crate) client: Arc<Client>,
     /// The blobs that they gave to each caller.
     pub authorizations: AuthorizationCache,
@@ -39,7 +39,7 @@ pub struct Registries {
     pub images: Images,
 }
 
-impl Registries {
+impl RegistryState {
     /// Starts without any knowledge.
     pub fn new(client: Arc<Client>) -> Arc<Self> {
         Arc::new(Self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, OutageReason, ResponseClass, Wait, classify};
+use dfnode_http::{Body, OutageReason, OutageTimeout, ResponseClass, classify};
 use dfnode_node::OutagePulls;
 use dfnode_node::hooks::Incident;
 use dfnode_node::notes::{Found, Reach};
@@ -19,13 +19,15 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 use url::Url;
 
-use super::images::{Content, NoteKey, REGISTRY_NOTE, Record, closed_note, for_all_note};
+use super::images::{
+    DescribedContent, ImageNote, NoteKey, REGISTRY_NOTE, closed_note, for_all_note,
+};
 use super::probe::{DIGEST, ProbeResponse, is_replaced};
 use super::publicity::is_checkable;
 use super::tag::Tag;
 pub use super::timeouts::HasAlternative;
 use super::timeouts::wait_for;
-use super::{ContentPath, Registries, anonymous, recording, tasks_at};
+use super::{ContentPath, RegistryState, anonymous, recording, tasks_at};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::topic::{RefusalAge, Topic, answer_in};
 use crate::image::ImageName;
@@ -48,14 +50,14 @@ pub(super) struct WasAuthorized;
 
 /// Marks a response that comes from the notes.
 #[derive(Clone, Copy)]
-pub(crate) struct Unconfirmed;
+pub(crate) struct StaleMarker;
 
 /// Who responds to a request.
 pub enum Responder {
     /// The registry, or its failure.
     Registry(Box<ProbeResponse>),
     /// The notes, with this content.
-    Notes(Content),
+    Notes(DescribedContent),
 }
 
 /// What a response says about its registry.
@@ -70,7 +72,7 @@ enum Health {
 
 /// Waits for the registry's response to a `request` for `/v2/`, a manifest or a blob. If it is down, looks for a note.
 pub async fn ask(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
     asking: impl Future<Output = ProbeResponse>,
@@ -161,11 +163,11 @@ pub async fn ask(
 /// Whether the token server at `url` is down. If it refuses anonymous clients, that is noted as the `registry`'s refusal.
 #[dfnode_base::compiled_once]
 async fn has_no_tokens(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     registry: &Origin,
     request: &Request<()>,
     url: &Url,
-    wait: Wait,
+    wait: OutageTimeout,
 ) -> bool {
     let client = &registries.client;
     let Some(origin) = Origin::of_url(url) else {
@@ -188,7 +190,7 @@ async fn has_no_tokens(
 
 /// Judges a response, and has a refusal noted.
 fn observe(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
     answered: &ProbeResponse,
@@ -230,7 +232,7 @@ fn observe(
 
 /// Whether the proxy can stand in for some of the images of `origin`.
 #[dfnode_base::compiled_once]
-pub async fn has_notes(registries: &Registries, origin: &Origin) -> bool {
+pub async fn has_notes(registries: &RegistryState, origin: &Origin) -> bool {
     if registries.images.unnoted.has(origin) {
         return false;
     }
@@ -244,11 +246,11 @@ pub async fn has_notes(registries: &Registries, origin: &Origin) -> bool {
 /// The content that answers `request`. The notes of a tag say whether it may be served, and the rule says with which image.
 #[dfnode_base::compiled_once]
 async fn recall(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     request: &Request<()>,
     reach: Reach,
-) -> Option<Content> {
+) -> Option<DescribedContent> {
     let last = noted(registries, origin, request, reach).await?;
     let meant = Box::pin(meant_instead(registries, origin, request, &last, reach)).await;
     if meant.is_some() {
@@ -261,7 +263,7 @@ async fn recall(
 /// Whether the registry has refused a tag's manifest by its `digest`, since it last gave it by that tag.
 #[dfnode_base::compiled_once]
 async fn is_withdrawn(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     request: &Request<()>,
     digest: &str,
@@ -279,18 +281,18 @@ async fn is_withdrawn(
     let topic = origin.url("/")?;
     let mut found = node.find_notes(&topic, &names, Reach::Keepers).await;
     let (manifest, tag) = (found.pop()?.youngest?, answer_in(&found.pop()?)?);
-    Some(Record::of(&manifest)?.content.is_none() && !RefusalAge::of(&manifest).spares(&tag))
+    Some(ImageNote::of(&manifest)?.content.is_none() && !RefusalAge::of(&manifest).spares(&tag))
 }
 
 /// The image that a tag means, if that is not the one that was noted `last`.
 #[dfnode_base::compiled_once]
 async fn meant_instead(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     request: &Request<()>,
-    last: &Content,
+    last: &DescribedContent,
     reach: Reach,
-) -> Option<Content> {
+) -> Option<DescribedContent> {
     let path = request.uri().path();
     let place = NoteKey::of(request, ContentPath::of(path)?)?;
     let tag = Tag::of(
@@ -316,11 +318,11 @@ async fn meant_instead(
 
 #[dfnode_base::compiled_once]
 async fn noted(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     request: &Request<()>,
     reach: Reach,
-) -> Option<Content> {
+) -> Option<DescribedContent> {
     let node = &registries.client.node;
     let (mode, topic) = (
         node.settings().outage_pulls(),
@@ -340,11 +342,11 @@ async fn noted(
     let found = topic.find(&place.name, reach).await;
     let content = allowed(&found, mode, path.is_tag())?;
     let youngest = answer_in(&found)?;
-    let Record {
+    let ImageNote {
         public_in,
         is_checked,
         ..
-    } = Record::of(&youngest)?;
+    } = ImageNote::of(&youngest)?;
     // An older release's guess counts only if the host that made it can check it once it is upgraded.
     let is_guess = public_in.is_some() && !is_checked && !path.is_tag();
     let gets_checked = || !found.of_pins.is_empty() || is_checkable(origin, request, path);
@@ -383,10 +385,10 @@ async fn noted(
 
 /// Whether a cache has `content`. `None` if that cannot be told.
 async fn is_in_cluster(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     request: &Request<()>,
-    content: &Content,
+    content: &DescribedContent,
 ) -> Option<bool> {
     let exact = recording::by_digest(request, &content.digest)?;
     let tasks = tasks_at(&origin.url(exact.uri().path())?)?;
@@ -396,9 +398,9 @@ async fn is_in_cluster(
 }
 
 /// The content that the setting lets a client have.
-fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<Content> {
+fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<DescribedContent> {
     let note = found.youngest.as_ref()?;
-    let youngest = Record::of(note)?;
+    let youngest = ImageNote::of(note)?;
     if mode == OutagePulls::All {
         // The note of private content travels only if its host had this setting during the pull.
         return youngest
@@ -407,7 +409,7 @@ fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<Content> {
     }
     youngest.public_in.as_ref()?;
     let record = if is_tag {
-        Record::of(found.own.as_ref()?)?
+        ImageNote::of(found.own.as_ref()?)?
     } else {
         youngest
     };
@@ -428,10 +430,10 @@ fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 }
 
 /// The head that the registry would send for `content`.
-pub fn head_of(content: &Content) -> Response<Body> {
+pub fn head_of(content: &DescribedContent) -> Response<Body> {
     let mut answer = Response::new(body::empty());
     *answer.status_mut() = StatusCode::OK;
-    answer.extensions_mut().insert(Unconfirmed);
+    answer.extensions_mut().insert(StaleMarker);
     let headers = answer.headers_mut();
     headers.insert(
         "docker-distribution-api-version",

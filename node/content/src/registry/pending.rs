@@ -19,22 +19,22 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 /// A registry and the name of a note.
 type Name = (Origin, String);
 
-/// Counts the names for which a [`Count`] exists.
+/// Counts the names for which a [`PendingGuard`] exists.
 #[derive(Debug, Default)]
-struct Counts(watch::Sender<BTreeMap<Name, usize>>);
+struct PendingCounts(watch::Sender<BTreeMap<Name, usize>>);
 
-impl Counts {
-    fn add(self: &Arc<Self>, name: Name) -> Count {
+impl PendingCounts {
+    fn add(self: &Arc<Self>, name: Name) -> PendingGuard {
         self.0
             .send_modify(|counts| *counts.entry(name.clone()).or_default() += 1);
-        Count(Arc::clone(self), name)
+        PendingGuard(Arc::clone(self), name)
     }
 }
 
 /// Keeps a name counted until it is dropped.
-pub(crate) struct Count(Arc<Counts>, Name);
+pub(crate) struct PendingGuard(Arc<PendingCounts>, Name);
 
-impl Drop for Count {
+impl Drop for PendingGuard {
     fn drop(&mut self) {
         let Self(counts, name) = self;
         counts.0.send_modify(|counts| match counts.get_mut(name) {
@@ -53,13 +53,13 @@ fn has(counts: &BTreeMap<Name, usize>, name: &Name) -> bool {
 /// The pending notes of all clients of a node.
 #[derive(Debug, Default)]
 pub(crate) struct PendingNotes {
-    queued: Arc<Counts>,
-    wanted: Arc<Counts>,
+    queued: Arc<PendingCounts>,
+    wanted: Arc<PendingCounts>,
 }
 
 impl PendingNotes {
     /// Counts a note as pending.
-    pub(crate) fn add(&self, origin: &Origin, name: &str) -> Count {
+    pub(crate) fn add(&self, origin: &Origin, name: &str) -> PendingGuard {
         self.queued.add((origin.clone(), name.to_owned()))
     }
 

@@ -19,9 +19,9 @@ use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::images::Content;
+use super::images::DescribedContent;
 use super::outage::{self, Responder};
-use super::{ContentPath, Registries};
+use super::{ContentPath, RegistryState};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
@@ -60,7 +60,7 @@ pub(crate) fn about(request: &Request<()>, path: ContentPath<'_>) -> Request<()>
 
 /// The content that the response to a question grants. A page for logins or maintenance has status 200 too, but
 /// names no digest.
-pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content> {
+pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<DescribedContent> {
     let text = |name| answer.headers().get(name)?.to_str().ok();
     if !path.is_manifest {
         let is_page = text(CONTENT_TYPE).is_some_and(|it| it.starts_with("text/html"));
@@ -72,7 +72,7 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content
             StatusCode::RANGE_NOT_SATISFIABLE if path.is_empty_blob() => 0,
             _ => return None,
         };
-        return Some(Content {
+        return Some(DescribedContent {
             digest: path.reference.to_owned(),
             length,
             media_type: String::new(),
@@ -82,7 +82,7 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content
     ContentPath { reference, ..path }.digest()?;
     let is_asked_for = reference == path.reference || path.is_tag();
     let is_granted = answer.status() == StatusCode::OK && is_asked_for;
-    (is_granted && (1..=MAX_MANIFEST_BYTES).contains(&length)).then(|| Content {
+    (is_granted && (1..=MAX_MANIFEST_BYTES).contains(&length)).then(|| DescribedContent {
         digest: reference.to_owned(),
         length,
         media_type: text(CONTENT_TYPE).unwrap_or_default().to_owned(),
@@ -90,14 +90,14 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Content
 }
 
 /// Reads and hashes the manifest in the response to a GET. A registry need not name the digest.
-pub(crate) async fn manifest_in(answer: Response<Body>) -> Option<(Content, Bytes)> {
+pub(crate) async fn manifest_in(answer: Response<Body>) -> Option<(DescribedContent, Bytes)> {
     let media_type = answer.headers().get(CONTENT_TYPE);
     let media_type = media_type.and_then(|it| it.to_str().ok());
     let media_type = media_type.unwrap_or_default().to_owned();
     let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
     let read = timeout(ANSWER_LIMIT, body::within(answer.into_body(), limit)).await;
     let bytes = read.ok()?.ok()?;
-    let content = Content {
+    let content = DescribedContent {
         digest: format!("sha256:{}", hex::encode(digest(&SHA256, &bytes))),
         length: bytes.len() as u64,
         media_type,
@@ -131,7 +131,7 @@ pub fn length_of(answer: &Response<Body>) -> Option<u64> {
 /// The node's own questions count towards a quota. If a registry that has just served this host names no end of its
 /// refusal, and the cluster cannot help, the quota may renew soon, and is therefore waited for.
 pub async fn ask<F: Future<Output = ProbeResponse>>(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
     deadline: Option<Instant>,

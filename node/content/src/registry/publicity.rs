@@ -14,7 +14,9 @@ use tokio::time::Instant;
 use tracing::warn;
 use url::{Position, Url};
 
-use super::images::{Content, NoteKey, Record, host_of, repository_hash, usual_queries};
+use super::images::{
+    DescribedContent, ImageNote, NoteKey, host_of, repository_hash, usual_queries,
+};
 use super::{ContentPath, anonymous, probe};
 use crate::catalogue::notes::topic::answer_in;
 use crate::upstream::credential::route_of;
@@ -22,7 +24,7 @@ use crate::upstream::{Client, redirect};
 
 /// What a repository does with a request for some content that has no login.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum AnonymousAccess {
     Given,
     WantsLogin,
     Missing,
@@ -34,10 +36,10 @@ pub(super) async fn ask(
     client: &Client,
     origin: &Origin,
     request: &Request<()>,
-    content: &Content,
-) -> Access {
+    content: &DescribedContent,
+) -> AnonymousAccess {
     let Some(path) = ContentPath::of(request.uri().path()) else {
-        return Access::Unknown;
+        return AnonymousAccess::Unknown;
     };
     let was_redirected = &AtomicBool::new(false);
     let mut question = probe::about(request, path);
@@ -51,7 +53,7 @@ pub(super) async fn ask(
         Ok(last.answer)
     };
     let Ok(answer) = anonymous::send(client, origin, &question, send).await else {
-        return Access::Unknown;
+        return AnonymousAccess::Unknown;
     };
     let is_unnamed = !answer.headers().contains_key(probe::DIGEST);
     if path.is_manifest && answer.status() == StatusCode::OK && is_unnamed {
@@ -61,25 +63,25 @@ pub(super) async fn ask(
             && let Some((given, _)) = Box::pin(probe::manifest_in(answer)).await
             && given.digest == content.digest
         {
-            return Access::Given;
+            return AnonymousAccess::Given;
         }
-        return Access::Unknown;
+        return AnonymousAccess::Unknown;
     }
     let is_plain = is_plain_404(answer.status(), answer.headers());
     if is_plain && probe::is_replaced(client, origin, request).await {
-        return Access::Unknown;
+        return AnonymousAccess::Unknown;
     }
     // A CDN does not speak for the repository.
     let is_own = !was_redirected.load(Ordering::Relaxed) || path.is_manifest;
     match answer.status() {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_own => Access::WantsLogin,
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_own => AnonymousAccess::WantsLogin,
         // Any other refusal concerns only this content, and leaves its repository open.
-        status if classify(status, answer.headers()).is_refusal() => Access::Missing,
+        status if classify(status, answer.headers()).is_refusal() => AnonymousAccess::Missing,
         _ if probe::granted(&answer, path).as_ref() == Some(content) => {
             drain(answer).await;
-            Access::Given
+            AnonymousAccess::Given
         }
-        _ => Access::Unknown,
+        _ => AnonymousAccess::Unknown,
     }
 }
 
@@ -89,7 +91,7 @@ pub struct NotedPart {
     request: Request<()>,
     place: NoteKey,
     is_manifest: bool,
-    record: Record,
+    record: ImageNote,
     note: Note,
 }
 
@@ -142,7 +144,7 @@ impl NotedPart {
             request,
             place,
             is_manifest: path.is_manifest,
-            record: Record::of(&own).filter(|it| it.content.is_some())?,
+            record: ImageNote::of(&own).filter(|it| it.content.is_some())?,
             note: own,
         })
     }
@@ -158,7 +160,7 @@ impl NotedPart {
         let mut found = client.node.find_notes(&topic, &names, Reach::Keepers).await;
         // One repository's grant serves all hosts and images. A refusal may be another repository's.
         let granted = answer_in(&found.pop()?).filter(|note| {
-            Record::of(note).is_some_and(|it| it.is_checked && it.public_in.is_some())
+            ImageNote::of(note).is_some_and(|it| it.is_checked && it.public_in.is_some())
         });
         let (was_granted, label) = (granted.is_some(), self.note.label.clone());
         let mut note = match granted {
@@ -179,13 +181,17 @@ impl NotedPart {
         let (mut record, mut note, mut at) = (self.record, self.note, Instant::now());
         let content = record.content.as_ref()?;
         match ask(client, &self.origin, &self.request, content).await {
-            Access::Given => (record.public_in, note.travels) = (Some(self.place.repository), true),
-            Access::WantsLogin | Access::Missing if record.public_in.is_some() => {
-                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "an image may not work during an outage, because its registry does not give this part without a login");
-                (record, at) = (Record::default(), Instant::now());
+            AnonymousAccess::Given => {
+                (record.public_in, note.travels) = (Some(self.place.repository), true);
             }
-            Access::WantsLogin | Access::Missing => {}
-            Access::Unknown => return None,
+            AnonymousAccess::WantsLogin | AnonymousAccess::Missing
+                if record.public_in.is_some() =>
+            {
+                warn!(registry = %self.origin.authority, path = self.request.uri().path(), "an image may not work during an outage, because its registry does not give this part without a login");
+                (record, at) = (ImageNote::default(), Instant::now());
+            }
+            AnonymousAccess::WantsLogin | AnonymousAccess::Missing => {}
+            AnonymousAccess::Unknown => return None,
         }
         record.is_checked = true;
         (note.text, note.age) = (record.to_note().text, at.elapsed());
@@ -221,7 +227,7 @@ fn unchecked_urls(notes: &[Note]) -> Vec<Url> {
         }
     }
     let without_scheme = |note: &Note| {
-        let record = Record::of(note).filter(|it| !it.is_checked)?;
+        let record = ImageNote::of(note).filter(|it| !it.is_checked)?;
         let ((host, last), content) = (last_pulled_from(note)?, record.content?);
         let (repository, query) = by_hash.get(&(host, record.public_in?))?;
         let kind = if content.media_type.is_empty() {
@@ -248,10 +254,10 @@ mod tests {
     #[test]
     fn a_shared_layer_is_checked_in_both_repositories() {
         let noted = |label: &str, digest: &str, is_checked| {
-            let record = Record {
-                content: Some(Content {
+            let record = ImageNote {
+                content: Some(DescribedContent {
                     digest: digest.to_owned(),
-                    ..Content::default()
+                    ..DescribedContent::default()
                 }),
                 public_in: Some(repository_hash("", "", "base")),
                 is_checked,

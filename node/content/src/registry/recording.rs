@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::images::{
-    Content, NoteKey, ObservedResponse, RECHECK_AGE, REGISTRY_NOTE, Record, closed_note,
-    for_all_note,
+    DescribedContent, ImageNote, NoteKey, ObservedResponse, RECHECK_AGE, REGISTRY_NOTE,
+    closed_note, for_all_note,
 };
-use super::publicity::{Access, ask};
+use super::publicity::{AnonymousAccess, ask};
 use super::tag::Tag;
-use super::{ContentPath, Registries};
+use super::{ContentPath, RegistryState};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::HAS_CLAIM;
 use crate::catalogue::notes::topic::{RefusalAge, answer_in};
@@ -59,24 +59,24 @@ pub(crate) struct AnonymousToken;
 
 /// Queues a note that the registry answered `request` with `given`, or refused it if that is `None`.
 pub fn saw(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
-    given: Option<Content>,
+    given: Option<DescribedContent>,
 ) {
     queue(registries, origin, request, given, false);
 }
 
 /// Like [`saw`], for a refusal that no ingress would send for a registry that is down.
-pub(super) fn saw_denial(registries: &Arc<Registries>, origin: &Origin, request: &Request<()>) {
+pub(super) fn saw_denial(registries: &Arc<RegistryState>, origin: &Origin, request: &Request<()>) {
     queue(registries, origin, request, None, true);
 }
 
 fn queue(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     request: &Request<()>,
-    given: Option<Content>,
+    given: Option<DescribedContent>,
     is_denied: bool,
 ) {
     let path = ContentPath::of(request.uri().path());
@@ -114,7 +114,7 @@ fn queue(
 }
 
 /// Queues a sighting again whose question has got no answer.
-fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: ObservedResponse) {
+fn retry(registries: &Arc<RegistryState>, origin: &Origin, mut sighting: ObservedResponse) {
     let Some(&pause) = RETRY_PAUSES.get(sighting.retries) else {
         info!(registry = %origin.authority, path = sighting.request.uri().path(), "the registry has not said whether this is public, which matters during an outage");
         return;
@@ -128,7 +128,7 @@ fn retry(registries: &Arc<Registries>, origin: &Origin, mut sighting: ObservedRe
     }));
 }
 
-fn add(registries: &Arc<Registries>, origin: &Origin, sighting: ObservedResponse) {
+fn add(registries: &Arc<RegistryState>, origin: &Origin, sighting: ObservedResponse) {
     if registries.images.add(origin, sighting) {
         registries
             .client
@@ -138,7 +138,7 @@ fn add(registries: &Arc<Registries>, origin: &Origin, sighting: ObservedResponse
 
 /// Whether the registry may have picked one platform from docker's kind of list, because the client takes only OCI's. The
 /// response would then pass for the whole image with clients that take both.
-fn may_be_narrowed(request: &Request<()>, given: &Content) -> bool {
+fn may_be_narrowed(request: &Request<()>, given: &DescribedContent) -> bool {
     let types = request
         .headers()
         .get_all(ACCEPT)
@@ -175,7 +175,7 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
     Some(request)
 }
 
-async fn note_all(registries: Arc<Registries>, origin: Origin) {
+async fn note_all(registries: Arc<RegistryState>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
     let (registries, origin) = (&registries, &origin);
     let pending = &Catalogue::of(&registries.client.node).pending;
@@ -222,7 +222,7 @@ fn pause(peers: u64, random: u64) -> Duration {
 
 /// Returns how long the search at the keepers took.
 async fn note(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     sightings: Vec<ObservedResponse>,
     deadline: &Deadline<'_>,
@@ -257,7 +257,7 @@ async fn note(
 }
 
 async fn note_each(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     latest: BTreeMap<String, ObservedResponse>,
     deadline: &Deadline<'_>,
@@ -294,7 +294,7 @@ async fn note_each(
         for (name, mut note) in judged {
             if !note.age.is_zero() {
                 note.age = note.age.saturating_add(found_at.elapsed());
-            } else if Record::of(&note).is_some_and(|it| it.public_in.is_some()) {
+            } else if ImageNote::of(&note).is_some_and(|it| it.public_in.is_some()) {
                 note.age = sighting.at.elapsed();
                 unsent.push(name.clone());
             }
@@ -302,12 +302,12 @@ async fn note_each(
         }
     }
     let offers = notes.iter().map(|(_, note)| note).filter(|note| {
-        note.travels && Record::of(note).is_some_and(|record| record.content.is_some())
+        note.travels && ImageNote::of(note).is_some_and(|record| record.content.is_some())
     });
     if let Some(age) = offers.map(|note| note.age).min() {
-        let content = Some(Content::default());
+        let content = Some(DescribedContent::default());
         let public_in = Some(String::new());
-        let mut marker = Record {
+        let mut marker = ImageNote {
             content,
             public_in,
             is_checked: false,
@@ -326,7 +326,7 @@ async fn note_each(
 
 /// Returns this host's new notes, with their names.
 async fn judge(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     sighting: &ObservedResponse,
     found: Found,
@@ -338,7 +338,7 @@ async fn judge(
         registries.client.node.settings().outage_pulls(),
         sighting.given.is_some(),
     );
-    let known = found.youngest.as_ref().and_then(Record::of);
+    let known = found.youngest.as_ref().and_then(ImageNote::of);
     let known = known.unwrap_or_default();
     let was_public_here = known.public_in.as_ref() == Some(&place.repository);
     let refused = || known.content.clone().filter(|_| was_public_here);
@@ -357,50 +357,57 @@ async fn judge(
         .get(&repository)
         .is_some_and(|served| served || !is_given);
     let access = if is_given && is_fresh {
-        Access::Unknown
+        AnonymousAccess::Unknown
     } else if is_given && !sighting.had_login {
-        Access::Given
+        AnonymousAccess::Given
     } else if mode == OutagePulls::Off {
-        Access::Unknown
+        AnonymousAccess::Unknown
     } else if was_closed {
-        Access::WantsLogin
+        AnonymousAccess::WantsLogin
     } else {
         match settle(registries, origin, sighting, &content, deadline).await {
             // A blob that never was public does not show that its repository has changed.
-            Access::WantsLogin if !path.is_manifest && !was_public_here => Access::Missing,
-            access @ (Access::Given | Access::WantsLogin | Access::Missing | Access::Unknown) => {
-                access
+            AnonymousAccess::WantsLogin if !path.is_manifest && !was_public_here => {
+                AnonymousAccess::Missing
             }
+            access @ (AnonymousAccess::Given
+            | AnonymousAccess::WantsLogin
+            | AnonymousAccess::Missing
+            | AnonymousAccess::Unknown) => access,
         }
     };
     let is_confirmed = is_given && is_fresh;
-    if path.is_manifest && (access == Access::Given || is_confirmed) {
+    if path.is_manifest && (access == AnonymousAccess::Given || is_confirmed) {
         Catalogue::of(&registries.client.node)
             .saw_public(origin, request)
             .await;
     }
     let mut notes = Vec::new();
-    if access == Access::Given {
+    if access == AnonymousAccess::Given {
         closed.remove(&repository);
-    } else if access == Access::WantsLogin && !was_closed {
+    } else if access == AnonymousAccess::WantsLogin && !was_closed {
         closed.insert(repository, is_given);
         let catalogue = Catalogue::of(&registries.client.node);
         catalogue.saw_closed(origin, request).await;
-        let mut note = Record::default().to_note();
+        let mut note = ImageNote::default().to_note();
         note.travels = true;
         notes.push((closed_note(&place.repository), note));
     }
     // Another repository's refusal withdraws nothing.
-    let withdraws = was_public_here && matches!(access, Access::WantsLogin | Access::Missing);
+    let withdraws = was_public_here
+        && matches!(
+            access,
+            AnonymousAccess::WantsLogin | AnonymousAccess::Missing
+        );
     if withdraws && !is_given && path.is_tag() {
         by_digest(request, &content.digest)
             .inspect(|request| saw(registries, origin, request, None));
     }
     let is_for_all = is_given && sighting.is_for_all && mode == OutagePulls::All;
-    let old = old.filter(|_| access != Access::Given && !withdraws);
+    let old = old.filter(|_| access != AnonymousAccess::Given && !withdraws);
     if is_for_all && sighting.had_login && old.is_some() {
         let (content, public_in) = (Some(content.clone()), None);
-        let mut note = Record {
+        let mut note = ImageNote {
             content,
             public_in,
             is_checked: false,
@@ -410,19 +417,19 @@ async fn judge(
         notes.push((for_all_note(&place.name), note));
     }
     let mut note = old.unwrap_or_else(|| {
-        let is_public = access == Access::Given;
+        let is_public = access == AnonymousAccess::Given;
         let is_told = is_public || is_for_all;
-        let record = Record {
+        let record = ImageNote {
             content: (is_told || !withdraws).then_some(content),
             public_in: is_public.then(|| place.repository.clone()),
-            is_checked: access != Access::Unknown,
+            is_checked: access != AnonymousAccess::Unknown,
         };
         let mut note = record.to_note();
         note.travels = mode != OutagePulls::Off && (is_told || withdraws);
         note
     });
     // A later pull may have moved the tag of a repeated question.
-    if is_given && (sighting.retries == 0 || access == Access::Given) || withdraws {
+    if is_given && (sighting.retries == 0 || access == AnonymousAccess::Given) || withdraws {
         note.label = registries.images.name_of(origin, path);
         notes.extend(Box::pin(claim(registries, origin, sighting, &mut note)).await);
         notes.push((place.name.clone(), note));
@@ -432,21 +439,21 @@ async fn judge(
 
 /// Asks for `content` without a login, and decides what counts if no answer comes before the `deadline`.
 async fn settle(
-    registries: &Arc<Registries>,
+    registries: &Arc<RegistryState>,
     origin: &Origin,
     sighting: &ObservedResponse,
-    content: &Content,
+    content: &DescribedContent,
     deadline: &Deadline<'_>,
-) -> Access {
+) -> AnonymousAccess {
     let access = select! {
         biased;
-        () = deadline.clone() => Access::Unknown,
+        () = deadline.clone() => AnonymousAccess::Unknown,
         access = ask(&registries.client, origin, &sighting.request, content) => access,
     };
-    if access == Access::Unknown {
+    if access == AnonymousAccess::Unknown {
         // The client's answer stays the latest.
         if sighting.is_anonymous_denial() {
-            return Access::WantsLogin;
+            return AnonymousAccess::WantsLogin;
         }
         retry(registries, origin, sighting.clone());
     }
@@ -455,7 +462,7 @@ async fn settle(
 
 /// Numbers the digest in the `plain` note of a tag, if members may read that note.
 async fn claim(
-    registries: &Registries,
+    registries: &RegistryState,
     origin: &Origin,
     sighting: &ObservedResponse,
     plain: &mut Note,
@@ -463,7 +470,7 @@ async fn claim(
     if !plain.travels {
         return None;
     }
-    let content = Record::of(plain)?.content?;
+    let content = ImageNote::of(plain)?.content?;
     let image = ImageName::of_url(&origin.url(sighting.request.uri().path())?)?;
     let tag = Tag::of(&registries.client.node, image, sighting.place.name.clone())?;
     plain.text = format!("{}{HAS_CLAIM}", plain.text.trim_end());
@@ -503,9 +510,9 @@ mod tests {
 
     #[test]
     fn only_a_client_without_dockers_list_may_get_one_platform() {
-        let given = Content {
+        let given = DescribedContent {
             media_type: "application/vnd.docker.distribution.manifest.v2+json".to_owned(),
-            ..Content::default()
+            ..DescribedContent::default()
         };
         for (accept, expected) in [
             ("image.index", true),

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_api::stale_if_error::Meaning;
+use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
 use dfnode_node::ops::SoughtTask;
 use dfnode_node::{Handle, OutagePulls};
 use tokio::time::Instant;
 
-use super::images::{INDEX, Record, note_name};
+use super::images::{INDEX, ImageNote, note_name};
 use super::tasks_at;
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::{ClaimOrigin, Claims, KnownVersions, words};
 use crate::catalogue::notes::topic::{RefusalAge, Topic};
-use crate::catalogue::rule::{Choice, Claim};
+use crate::catalogue::rule::{VersionChooser, VersionClaim};
 use crate::image::manifest::is_own_platform;
-use crate::image::{ImageName, Part};
+use crate::image::{ImageName, ImagePart};
 
 /// The limit on the note of the digests that a job has of an image.
 const MAX_PARTS_BYTES: usize = 1024 * 1024;
@@ -62,7 +62,7 @@ impl<'a> Tag<'a> {
         );
         for (word, note) in words(&found) {
             if note.travels
-                && let Some(content) = Record::of(note).and_then(|it| it.content)
+                && let Some(content) = ImageNote::of(note).and_then(|it| it.content)
             {
                 known.add_plain(word, note, content.digest);
             }
@@ -71,7 +71,7 @@ impl<'a> Tag<'a> {
     }
 
     /// What the tag means to an engine, which wants all layers of its platform.
-    pub(super) async fn meaning(&self, reach: Reach) -> Option<Meaning> {
+    pub(super) async fn meaning(&self, reach: Reach) -> Option<StaleResolution> {
         let with_members = self.node.settings().outage_pulls() == OutagePulls::All;
         let known = self
             .known(if with_members { reach } else { Reach::Here })
@@ -89,9 +89,9 @@ impl<'a> Tag<'a> {
         known: &KnownVersions,
         with_members: bool,
         asks_members: bool,
-    ) -> Option<Meaning> {
-        let mut choice =
-            Choice::among(&known.counting(with_members)).without(|digest| self.is_blocked(digest));
+    ) -> Option<StaleResolution> {
+        let mut choice = VersionChooser::among(&known.counting(with_members))
+            .without(|digest| self.is_blocked(digest));
         let has_pin = choice.candidates.iter().any(|it| it.is_pinned);
         let own = known.counting(false);
         while let Some(claim) = choice.open() {
@@ -106,7 +106,12 @@ impl<'a> Tag<'a> {
         choice.meaning(self.image.to_string())
     }
 
-    async fn lacking(&self, claim: &Claim, is_promised: bool, asks_members: bool) -> Option<usize> {
+    async fn lacking(
+        &self,
+        claim: &VersionClaim,
+        is_promised: bool,
+        asks_members: bool,
+    ) -> Option<usize> {
         let mut parts = self.parts_of_job(&claim.version).await;
         if parts.is_none() {
             parts = Catalogue::of(self.node)
@@ -163,10 +168,10 @@ impl<'a> Tag<'a> {
 }
 
 /// What the tag of `image` would mean to an engine, if its registry were down.
-pub(crate) async fn would_mean(node: &Handle, image: &ImageName) -> Option<Meaning> {
+pub(crate) async fn would_mean(node: &Handle, image: &ImageName) -> Option<StaleResolution> {
     let tag = Tag::accepting(node, image, INDEX)?;
     let latest = tag.topic.find(&tag.name, Reach::Here).await.youngest?;
-    if !latest.travels || Record::of(&latest)?.content.is_none() {
+    if !latest.travels || ImageNote::of(&latest)?.content.is_none() {
         return None;
     }
     tag.meaning(Reach::Keepers).await
@@ -176,7 +181,7 @@ pub(crate) async fn would_mean(node: &Handle, image: &ImageName) -> Option<Meani
 pub(crate) async fn for_job(
     node: &Handle,
     image: &ImageName,
-    parts: &[&Part],
+    parts: &[&ImagePart],
     platforms: &[String],
     is_unconfirmed: bool,
 ) -> Vec<JobNote> {

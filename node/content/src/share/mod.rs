@@ -23,7 +23,7 @@ pub use self::inner_path::InnerPath;
 pub use self::list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
 pub use self::names::on_disk;
 pub use self::output::OutputFolder;
-pub use self::tree::{Group, Source, Tree, open_file};
+pub use self::tree::{PartFiles, PartSource, Tree, open_file};
 pub use self::unpack::Unpacker;
 
 /// Adds the path to an error's message.

@@ -37,7 +37,7 @@ impl Scene {
     fn share(&mut self, previous: Option<&List>) -> io::Result<List> {
         let mut tree = Tree::scan(&self.path("in"), false, &Selection::default())?;
         for group in tree.divide(previous)? {
-            let part = if let Source::Kept(part) = group.source {
+            let part = if let PartSource::Kept(part) = group.source {
                 part
             } else {
                 let path = self.path(&self.parts.len().to_string());

@@ -34,15 +34,15 @@ pub struct Tree {
 
 /// The files of one part.
 #[derive(Debug)]
-pub struct Group {
+pub struct PartFiles {
     files: Vec<usize>,
     /// Where its bytes come from.
-    pub source: Source,
+    pub source: PartSource,
 }
 
 /// Where a part's bytes come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum PartSource {
     /// The file at this path.
     File(PathBuf),
     /// [`Tree::pack`].
@@ -147,7 +147,7 @@ impl Tree {
     }
 
     /// The length of a group's files.
-    pub fn bytes_of(&self, group: &Group) -> u64 {
+    pub fn bytes_of(&self, group: &PartFiles) -> u64 {
         group
             .files
             .iter()
@@ -209,14 +209,14 @@ impl Tree {
     ///
     /// # Errors
     /// If a file cannot be read.
-    pub fn divide(&mut self, previous: Option<&List>) -> io::Result<Vec<Group>> {
+    pub fn divide(&mut self, previous: Option<&List>) -> io::Result<Vec<PartFiles>> {
         let files = &self.list.files;
         let mut small: Vec<_> = (0..files.len()).collect();
         small.sort_by_key(|index| Reverse(files[*index].length));
         let large = small.partition_point(|index| files[*index].length >= OWN_PART_BYTES);
-        let own = |index: usize| Group {
+        let own = |index: usize| PartFiles {
             files: vec![index],
-            source: Source::File(self.root.join(on_disk(&files[index].path))),
+            source: PartSource::File(self.root.join(on_disk(&files[index].path))),
         };
         let mut groups: Vec<_> = small.drain(..large.min(MAX_OWN_PARTS)).map(own).collect();
         small.sort_unstable();
@@ -236,15 +236,15 @@ impl Tree {
             }
             room = room.saturating_sub(file.length);
         }
-        groups.extend(packs.into_iter().map(|files| Group {
+        groups.extend(packs.into_iter().map(|files| PartFiles {
             files,
-            source: Source::Pack,
+            source: PartSource::Pack,
         }));
         groups.sort_by_key(|group| group.files[0]);
         Ok(groups)
     }
 
-    fn keep_packs(&mut self, small: &[usize], previous: &List) -> io::Result<Vec<Group>> {
+    fn keep_packs(&mut self, small: &[usize], previous: &List) -> io::Result<Vec<PartFiles>> {
         let (by_path, mut unchanged) = (previous.by_path(), BTreeMap::<_, Vec<_>>::new());
         for &index in small {
             let file = &self.list.files[index];
@@ -266,9 +266,9 @@ impl Tree {
                 let file = &mut self.list.files[*index];
                 (file.offset, file.hash) = (old.offset, old.hash.clone());
             }
-            Group {
+            PartFiles {
                 files: files.into_iter().map(|(index, _)| index).collect(),
-                source: Source::Kept(previous.parts[part]),
+                source: PartSource::Kept(previous.parts[part]),
             }
         };
         Ok(packs.into_iter().map(group).collect())
@@ -278,7 +278,7 @@ impl Tree {
     ///
     /// # Errors
     /// If one cannot be read, or `pack` cannot be written.
-    pub fn pack(&mut self, group: &Group, pack: &fs::File) -> io::Result<()> {
+    pub fn pack(&mut self, group: &PartFiles, pack: &fs::File) -> io::Result<()> {
         let (mut pack, mut offset) = (BufWriter::with_capacity(BUFFER_BYTES, pack), 0);
         for &index in &group.files {
             let hash = self.read(&self.list.files[index], &mut pack)?;
@@ -313,7 +313,7 @@ impl Tree {
     }
 
     /// Records the part that a group has become.
-    pub fn assign(&mut self, group: &Group, part: Part) {
+    pub fn assign(&mut self, group: &PartFiles, part: Part) {
         let List { parts, files, .. } = &mut self.list;
         let place = parts.iter().position(|it| *it == part);
         let place = place.unwrap_or(parts.len());

@@ -23,7 +23,7 @@ use url::Url;
 
 use super::connections::{Connections, is_unavailable};
 use super::heads::{as_http1, has_word};
-use super::hosts::{Hosts, Verdict};
+use super::hosts::{Hosts, IsRegistry};
 use super::tokens::Tokens;
 use super::{UpstreamError, body, strip, trace_parent};
 
@@ -150,7 +150,7 @@ impl Client {
             Err(error) => error.outage_cause().map(str::to_owned),
         };
         if let Some(cause) =
-            cause.filter(|_| is_pull || self.hosts.verdict(host) == Some(Verdict::Registry))
+            cause.filter(|_| is_pull || self.hosts.verdict(host) == Some(IsRegistry::Registry))
         {
             incidents.add(Incident::Down, &server, &cause);
         }

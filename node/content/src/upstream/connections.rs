@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin, Scheme};
-use dfnode_http::{Body, Http2Link, OutageReason, Wait, classify};
+use dfnode_http::{Body, Http2Link, OutageReason, OutageTimeout, classify};
 use dfnode_node::outbound::{DialError, HttpClient, HttpError, Stream};
 use futures::FutureExt as _;
 use hyper::body::Incoming;
@@ -124,7 +124,12 @@ impl Connections {
     }
 
     /// See [`HttpClient::outage_reason`].
-    pub async fn outage_reason(&self, origin: &Origin, path: &str, wait: Wait) -> OutageReason {
+    pub async fn outage_reason(
+        &self,
+        origin: &Origin,
+        path: &str,
+        wait: OutageTimeout,
+    ) -> OutageReason {
         self.client.outage_reason(origin, path, wait).await
     }
 

@@ -47,7 +47,7 @@ const HANDSHAKE_AGE: Duration = Duration::from_mins(10);
 
 /// Whether a host is a registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum IsRegistry {
     /// The host is listed, is a registry's token server, or responded like a registry.
     Registry,
     /// The host did not respond like a registry.
@@ -62,7 +62,7 @@ pub struct Hosts {
     listed: watch::Sender<Vec<HostPattern>>,
     /// The hubs, stores and package servers.
     of_tools: watch::Sender<Vec<HostPattern>>,
-    verdicts: ExpiringMap<Authority, (Instant, Verdict)>,
+    verdicts: ExpiringMap<Authority, (Instant, IsRegistry)>,
     certificate_requests: ExpiringMap<Authority>,
     handshakes: ExpiringMap<Authority>,
     /// The hosts that have answered a request of a pull.
@@ -114,7 +114,7 @@ impl Hosts {
 
     /// Whether anything besides a client's request says that the registry exists.
     pub fn is_known(&self, host: &Authority) -> bool {
-        self.pulled_from.has(host) || self.verdict(host) == Some(Verdict::Registry)
+        self.pulled_from.has(host) || self.verdict(host) == Some(IsRegistry::Registry)
     }
 
     /// Whether the host is a hub, a store or a package server.
@@ -138,21 +138,21 @@ impl Hosts {
     }
 
     /// Returns the host's classification, or `None` if it must be probed.
-    pub fn verdict(&self, host: &Authority) -> Option<Verdict> {
+    pub fn verdict(&self, host: &Authority) -> Option<IsRegistry> {
         if self.is_listed(host) {
-            return Some(Verdict::Registry);
+            return Some(IsRegistry::Registry);
         }
         let (at, verdict) = self.verdicts.get(host)?;
         let is_current = match verdict {
-            Verdict::Registry => true,
-            Verdict::Other => at.elapsed() < OTHER_AGE,
-            Verdict::Unclear => at.elapsed() < UNKNOWN_AGE,
+            IsRegistry::Registry => true,
+            IsRegistry::Other => at.elapsed() < OTHER_AGE,
+            IsRegistry::Unclear => at.elapsed() < UNKNOWN_AGE,
         };
         is_current.then_some(verdict)
     }
 
     /// Records a host's classification.
-    pub fn set_verdict(&self, host: Authority, verdict: Verdict) {
+    pub fn set_verdict(&self, host: Authority, verdict: IsRegistry) {
         self.verdicts.insert(host, (Instant::now(), verdict));
     }
 
@@ -207,7 +207,7 @@ mod tests {
         for name in ["registry-1.docker.io", "eu.gcr.io", "r.example:5000"] {
             assert_eq!(
                 hosts.verdict(&host(name)),
-                Some(Verdict::Registry),
+                Some(IsRegistry::Registry),
                 "{name}"
             );
         }
@@ -245,12 +245,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn negative_verdicts_and_certificate_requests_expire() {
         let hosts = Hosts::new(&[]);
-        hosts.set_verdict(host("a"), Verdict::Registry);
-        hosts.set_verdict(host("b"), Verdict::Other);
+        hosts.set_verdict(host("a"), IsRegistry::Registry);
+        hosts.set_verdict(host("b"), IsRegistry::Other);
         hosts.record_certificate_request(host("a"));
         assert!(hosts.wants_certificate(&host("a")) && !hosts.wants_certificate(&host("b")));
         tokio::time::advance(OTHER_AGE).await;
-        assert_eq!(hosts.verdict(&host("a")), Some(Verdict::Registry));
+        assert_eq!(hosts.verdict(&host("a")), Some(IsRegistry::Registry));
         assert_eq!(hosts.verdict(&host("b")), None);
         assert!(!hosts.wants_certificate(&host("a")));
     }

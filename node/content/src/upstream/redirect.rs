@@ -1,7 +1,7 @@
 //! Sends a request on a client's behalf and follows its redirects.
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, HttpError, RedirectChain, RedirectPolicy, Wait, copy};
+use dfnode_http::{Body, HttpError, OutageTimeout, RedirectChain, RedirectPolicy, copy};
 use dfnode_source::{Gate, RedirectHead, Reply, Responder, Urgency};
 use hyper::header::HOST;
 use hyper::{Request, Response, Uri};
@@ -110,7 +110,7 @@ pub(crate) async fn follow(
         let answered = select! {
             biased;
             answered = client.send_in_time(&origin, copy(&request)) => answered,
-            _ = client.connections.outage_reason(&origin, "/", Wait::PATIENT), if stops_at_silence => {
+            _ = client.connections.outage_reason(&origin, "/", OutageTimeout::PATIENT), if stops_at_silence => {
                 Err(UpstreamError::Silent(origin.authority.to_string()))
             }
         };

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use url::Url;
 
-use super::hosts::{Hosts, Verdict};
+use super::hosts::{Hosts, IsRegistry};
 use super::{ExpiringMap, KeyedLocks};
 
 /// Maximum number of token endpoints remembered.
@@ -30,14 +30,14 @@ const IGNORED_HEADERS: &[HeaderName] = &[CONNECTION, TE, USER_AGENT];
 
 /// A buffered token response.
 #[derive(Debug, Clone)]
-pub struct Token {
+pub struct TokenResponse {
     /// Its status and headers.
     pub head: Arc<hyper::http::response::Parts>,
     /// Its body.
     pub body: Bytes,
 }
 
-type PendingToken = watch::Receiver<Option<Token>>;
+type PendingToken = watch::Receiver<Option<TokenResponse>>;
 
 /// Known token endpoints (realms) and token requests in flight.
 #[derive(Debug)]
@@ -85,9 +85,9 @@ impl Tokens {
                 continue;
             }
             if origin.scheme == Scheme::Https
-                && hosts.verdict(&origin.authority) != Some(Verdict::Registry)
+                && hosts.verdict(&origin.authority) != Some(IsRegistry::Registry)
             {
-                hosts.set_verdict(origin.authority.clone(), Verdict::Registry);
+                hosts.set_verdict(origin.authority.clone(), IsRegistry::Registry);
             }
             let mut realms = self.realms.lock();
             if realms.len() >= MAX_REALMS {
@@ -127,14 +127,14 @@ impl Tokens {
     }
 
     /// Joins an identical request in flight. If there is none, returns `Err` and the caller must fetch the token.
-    pub fn join(&self, name: [u8; 32]) -> Result<PendingToken, Leader<'_>> {
+    pub fn join(&self, name: [u8; 32]) -> Result<PendingToken, TokenFetchLeader<'_>> {
         let mut in_flight = self.in_flight.lock();
         if let Some(awaited) = in_flight.get(&name) {
             return Ok(awaited.clone());
         }
         let (sender, awaited) = watch::channel(None);
         in_flight.insert(name, awaited);
-        Err(Leader {
+        Err(TokenFetchLeader {
             tokens: self,
             name,
             sender,
@@ -143,20 +143,20 @@ impl Tokens {
 }
 
 /// The request that fetches a token for its waiters. If it is dropped without a result, they fetch their own.
-pub struct Leader<'a> {
+pub struct TokenFetchLeader<'a> {
     tokens: &'a Tokens,
     name: [u8; 32],
-    sender: watch::Sender<Option<Token>>,
+    sender: watch::Sender<Option<TokenResponse>>,
 }
 
-impl Leader<'_> {
+impl TokenFetchLeader<'_> {
     /// Sends the token to all waiters.
-    pub fn publish(&self, token: Token) {
+    pub fn publish(&self, token: TokenResponse) {
         self.sender.send_replace(Some(token));
     }
 }
 
-impl Drop for Leader<'_> {
+impl Drop for TokenFetchLeader<'_> {
     fn drop(&mut self) {
         self.tokens.in_flight.lock().remove(&self.name);
     }
@@ -273,6 +273,6 @@ mod tests {
         assert_eq!(hosts.verdict(&realm.authority), None);
         tokens.learn(&hosts, &origin("https://listed.example"), &bank);
         assert!(tokens.is_realm(&realm, "/token") && !tokens.is_realm(&realm, "/other"));
-        assert_eq!(hosts.verdict(&realm.authority), Some(Verdict::Registry));
+        assert_eq!(hosts.verdict(&realm.authority), Some(IsRegistry::Registry));
     }
 }

@@ -12,7 +12,7 @@ use dfnode_source::amazon::{DEFAULT_REGION, domains, is_region};
 
 use super::config::Config;
 use super::ini::nested;
-use crate::providers::{Place, Roots};
+use crate::providers::{DefaultEndpoint, Roots};
 
 /// The limit on `ca_bundle`, which must fit into a request to the node.
 const MAX_BUNDLE_BYTES: u64 = 768 * 1024;
@@ -22,7 +22,7 @@ const LEGACY_REGIONS: &str = "ap-northeast-1 ap-south-1 ap-southeast-1 ap-southe
 
 impl Config<'_> {
     /// Where S3 is.
-    pub(crate) fn place(&self) -> Result<Place, String> {
+    pub(crate) fn place(&self) -> Result<DefaultEndpoint, String> {
         if self.key("s3").is_some_and(|it| !it.starts_with('\n')) {
             return Err("write the settings of `s3` on indented lines below `s3 =`".to_owned());
         }
@@ -65,7 +65,7 @@ impl Config<'_> {
                 self.name
             ));
         }
-        Ok(Place {
+        Ok(DefaultEndpoint {
             endpoint,
             region,
             addressing: addressing.filter(|_| !is_accelerated),

@@ -18,7 +18,7 @@ use crate::environment::Environment;
 const PROFILE_FILE: &str = "profile";
 
 #[derive(Debug, Clone)]
-struct Adapter {
+struct SsoClient {
     env: Environment,
     profile: String,
     /// The server that issues keys.
@@ -55,7 +55,7 @@ impl Config<'_> {
             self.configured(service)?
                 .map_or_else(|| self.usual(front, region), Ok)
         };
-        let adapter = Adapter {
+        let adapter = SsoClient {
             env: self.env.clone(),
             profile: format!(
                 "[default]\nsso_account_id = {account}\nsso_role_name = {role}\n{session}sso_region = {region}\nsso_start_url = {start}\n"
@@ -78,7 +78,7 @@ impl Config<'_> {
     }
 }
 
-impl FileRead for Adapter {
+impl FileRead for SsoClient {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         if path == PROFILE_FILE {
             return Ok(self.profile.clone().into_bytes());
@@ -87,7 +87,7 @@ impl FileRead for Adapter {
     }
 }
 
-impl HttpSend for Adapter {
+impl HttpSend for SsoClient {
     async fn http_send(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let path = request.uri().path_and_query().map_or("", |it| it.as_str());
         let server = if path == "/token" {

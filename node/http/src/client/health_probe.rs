@@ -12,7 +12,8 @@ use crate::classify::is_throttled;
 use crate::dial::CONNECT_LIMIT;
 use crate::origin::Origin;
 use crate::upstream_health::{
-    Health, Incident, Incidents, OutageReason, PERIOD, Stage, Wait, Watch, says_down,
+    Health, Incident, Incidents, OutageReason, OutageTimeout, PERIOD, ProbeSchedule, ProbeStage,
+    says_down,
 };
 
 /// Every request gets this long, so that a near server that has just recovered answers it.
@@ -39,7 +40,12 @@ impl HttpClient {
     /// Returns when something may stand in for the answer to a request for `path`. Run it beside that request.
     #[doc(hidden)]
     #[dfnode_base::compiled_once]
-    pub async fn outage_reason(&self, origin: &Origin, path: &str, wait: Wait) -> OutageReason {
+    pub async fn outage_reason(
+        &self,
+        origin: &Origin,
+        path: &str,
+        wait: OutageTimeout,
+    ) -> OutageReason {
         let (came, question) = (Instant::now(), question_for(path));
         sleep(FIRST_LOOK).await;
         loop {
@@ -95,7 +101,7 @@ impl HttpClient {
             Ok(Err(_)) => true,
         };
         if is_alive {
-            self.health().watch(&origin, Watch::answered);
+            self.health().watch(&origin, ProbeSchedule::answered);
         }
         is_alive && !is_busy
     }
@@ -109,13 +115,13 @@ impl HttpClient {
         let (dialer, routes) = (self.dialer(), self.dialer().routes());
         dialer.check(origin, CONNECT_LIMIT).await?;
         if dialer.addresses(origin, CONNECT_LIMIT).await.is_some() {
-            reached(Stage::Resolved);
+            reached(ProbeStage::Resolved);
         }
         let began = Instant::now();
         let socket = dialer.dial_origin(origin, self.trust()).await?;
-        reached(Stage::Connected);
+        reached(ProbeStage::Connected);
         let mut connection = self.greet(origin, socket, began, None).await?;
-        reached(Stage::Sent);
+        reached(ProbeStage::Sent);
         let mut request = copy(&Request::new(()));
         *request.method_mut() = Method::HEAD;
         *request.uri_mut() = origin.uri(question).ok_or(HttpError::NoHost)?;

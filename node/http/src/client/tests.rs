@@ -157,7 +157,7 @@ async fn upstream_proxies_get_absolute_urls() {
 #[tokio::test]
 async fn stalled_transfers_only_shorten_a_responses_chunks() {
     const LENGTH: usize = 1_000_000;
-    let _stalled: Vec<_> = (0..10_000).map(|_| Share::take()).collect();
+    let _stalled: Vec<_> = (0..10_000).map(|_| BudgetShare::take()).collect();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut request = copy(&Request::new(()));
     *request.uri_mut() = format!("http://{}/", listener.local_addr().unwrap())

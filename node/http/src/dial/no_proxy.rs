@@ -15,13 +15,13 @@ use crate::origin::Authority;
 pub struct DirectRule {
     /// The rule as the user wrote it.
     text: String,
-    hosts: Hosts,
+    hosts: HostMatcher,
     /// `None` matches every port.
     port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Hosts {
+enum HostMatcher {
     All,
     /// A name and its subdomains.
     Domain(String),
@@ -40,20 +40,22 @@ impl DirectRule {
     pub(crate) fn matches(&self, authority: &Authority) -> bool {
         let host = authority.host().trim_end_matches('.');
         let is_host = match (&self.hosts, host.parse::<IpAddr>()) {
-            (Hosts::All, _) => true,
-            (Hosts::Network(network), Ok(address)) => network.contains(&address.to_canonical()),
-            (Hosts::Domain(domain), Err(_)) => host
+            (HostMatcher::All, _) => true,
+            (HostMatcher::Network(network), Ok(address)) => {
+                network.contains(&address.to_canonical())
+            }
+            (HostMatcher::Domain(domain), Err(_)) => host
                 .strip_suffix(domain)
                 .is_some_and(|front| front.is_empty() || front.ends_with('.')),
-            (Hosts::Network(_), Err(_)) | (Hosts::Domain(_), Ok(_)) => false,
+            (HostMatcher::Network(_), Err(_)) | (HostMatcher::Domain(_), Ok(_)) => false,
         };
         is_host && self.port.is_none_or(|port| port == authority.port())
     }
 }
 
-fn parse(text: &str) -> Option<(Hosts, Option<u16>)> {
+fn parse(text: &str) -> Option<(HostMatcher, Option<u16>)> {
     if text == "*" {
-        return Some((Hosts::All, None));
+        return Some((HostMatcher::All, None));
     }
     if let Some(network) = network(text) {
         return Some((network, None));
@@ -62,14 +64,17 @@ fn parse(text: &str) -> Option<(Hosts, Option<u16>)> {
     // Port 0 means "no port", since no server can listen on it.
     let authority = Authority::parse(name.unwrap_or(text), Some(0))?;
     let host = authority.host().trim_end_matches('.');
-    let hosts = network(host).unwrap_or_else(|| Hosts::Domain(host.to_owned()));
+    let hosts = network(host).unwrap_or_else(|| HostMatcher::Domain(host.to_owned()));
     Some((hosts, Some(authority.port()).filter(|port| *port != 0)))
 }
 
 /// Parses a CIDR range or a single address.
-fn network(text: &str) -> Option<Hosts> {
+fn network(text: &str) -> Option<HostMatcher> {
     let single = text.parse().map(|ip: IpAddr| ip.to_canonical().into());
-    single.or_else(|_| text.parse()).ok().map(Hosts::Network)
+    single
+        .or_else(|_| text.parse())
+        .ok()
+        .map(HostMatcher::Network)
 }
 
 impl FromStr for DirectRule {

@@ -12,42 +12,42 @@ use super::socket::{AckDeadline, Socket};
 
 /// A connection to a server or to the upstream proxy in front of it.
 #[derive(Debug)]
-pub struct Stream(Layers);
+pub struct Stream(PlainOrTls);
 
 #[derive(Debug)]
-enum Layers {
+enum PlainOrTls {
     Plain(Socket),
     Tls(Box<TlsStream<Socket>>),
 }
 
 impl Stream {
     pub(crate) fn plain(stream: TcpStream) -> Self {
-        Self(Layers::Plain(Socket::new(stream)))
+        Self(PlainOrTls::Plain(Socket::new(stream)))
     }
 
     pub(crate) fn tls(stream: TlsStream<Socket>) -> Self {
-        Self(Layers::Tls(Box::new(stream)))
+        Self(PlainOrTls::Tls(Box::new(stream)))
     }
 
     pub(crate) fn ack_deadline(&self) -> AckDeadline {
         match &self.0 {
-            Layers::Plain(socket) => socket.ack_deadline(),
-            Layers::Tls(stream) => stream.get_ref().0.ack_deadline(),
+            PlainOrTls::Plain(socket) => socket.ack_deadline(),
+            PlainOrTls::Tls(stream) => stream.get_ref().0.ack_deadline(),
         }
     }
 
     /// Returns the TCP connection, unless the bytes pass through TLS.
     pub(crate) fn into_tcp(self) -> Option<TcpStream> {
         match self.0 {
-            Layers::Plain(socket) => Some(socket.into_tcp()),
-            Layers::Tls(_) => None,
+            PlainOrTls::Plain(socket) => Some(socket.into_tcp()),
+            PlainOrTls::Tls(_) => None,
         }
     }
 
     fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         match &mut self.0 {
-            Layers::Plain(socket) => Pin::new(socket),
-            Layers::Tls(stream) => Pin::new(stream),
+            PlainOrTls::Plain(socket) => Pin::new(socket),
+            PlainOrTls::Tls(stream) => Pin::new(stream),
         }
     }
 }
@@ -59,8 +59,8 @@ impl AsyncRead for Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match &mut self.0 {
-            Layers::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
-            Layers::Tls(stream) => match Pin::new(stream).poll_read(cx, buffer) {
+            PlainOrTls::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
+            PlainOrTls::Tls(stream) => match Pin::new(stream).poll_read(cx, buffer) {
                 // Many proxies close without `close_notify`. The protocol inside detects truncation, as it does on TCP.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Poll::Ready(Ok(()))

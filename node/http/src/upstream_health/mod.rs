@@ -16,8 +16,8 @@ use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 
 pub use self::incidents::{Incident, Incidents, Occurrences};
-pub use self::watch::{OutageReason, Wait};
-pub(crate) use self::watch::{PERIOD, Stage, Watch};
+pub use self::watch::{OutageReason, OutageTimeout};
+pub(crate) use self::watch::{PERIOD, ProbeSchedule, ProbeStage};
 use crate::classify::classify;
 use crate::origin::Origin;
 
@@ -27,13 +27,17 @@ const MAX_WATCHED: usize = 256;
 /// What a node knows about its upstreams. One that has never been late or down has no entry.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    watches: Mutex<BTreeMap<Origin, Watch>>,
+    watches: Mutex<BTreeMap<Origin, ProbeSchedule>>,
     pub(crate) incidents: Arc<Incidents>,
 }
 
 impl Health {
     /// Reads or changes the entry of `origin`, which this creates if necessary.
-    pub(crate) fn watch<T>(&self, origin: &Origin, change: impl FnOnce(&mut Watch) -> T) -> T {
+    pub(crate) fn watch<T>(
+        &self,
+        origin: &Origin,
+        change: impl FnOnce(&mut ProbeSchedule) -> T,
+    ) -> T {
         let mut watches = self.watches.lock();
         if watches.len() >= MAX_WATCHED && !watches.contains_key(origin) {
             let oldest = watches.iter().min_by_key(|(_, watch)| watch.asked());

@@ -16,14 +16,14 @@ const MARGIN_DIVISOR: u32 = 8;
 
 /// How long a caller waits before something may stand in for the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wait {
+pub struct OutageTimeout {
     /// The time for a server that answers nothing at all. It includes the time that earlier callers have waited.
     pub silence: Duration,
     /// The time for a server that is alive.
     pub limit: Duration,
 }
 
-impl Wait {
+impl OutageTimeout {
     /// After this time a request is late. That only starts something else.
     pub const LATE: Duration = Duration::from_secs(2);
 
@@ -79,7 +79,7 @@ impl OutageReason {
 
 /// How far a question has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
+pub(crate) enum ProbeStage {
     Begun,
     Resolved,
     Connected,
@@ -88,17 +88,17 @@ pub(crate) enum Stage {
 
 /// The questions to one upstream.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct ProbeSchedule {
     asked: Option<Instant>,
     /// The furthest stage of the questions since the last answer, and when it was first reached.
-    silence: Option<(Stage, Instant)>,
+    silence: Option<(ProbeStage, Instant)>,
     /// The oldest and the newest open question. A slow server answers the one first, and a recovered server the other.
     open: Vec<AbortOnDropHandle<()>>,
     /// The task that finds out when a server that nobody uses is back.
     pub(crate) recheck: Option<AbortOnDropHandle<()>>,
 }
 
-impl Watch {
+impl ProbeSchedule {
     pub(crate) const fn asked(&self) -> Option<Instant> {
         self.asked
     }
@@ -110,12 +110,12 @@ impl Watch {
             self.silence = None;
         }
         let is_due = match self.silence {
-            Some(_) => is_older(PERIOD, now) || is_older(Wait::LATE, came),
-            None => now >= came + Wait::LATE && is_older(PERIOD, now),
+            Some(_) => is_older(PERIOD, now) || is_older(OutageTimeout::LATE, came),
+            None => now >= came + OutageTimeout::LATE && is_older(PERIOD, now),
         };
         if is_due {
             self.asked = Some(now);
-            self.silence.get_or_insert((Stage::Begun, now));
+            self.silence.get_or_insert((ProbeStage::Begun, now));
         }
         is_due
     }
@@ -127,7 +127,7 @@ impl Watch {
     }
 
     /// Each stage is a sign of life only once, because the kernel of a hung server goes on accepting connections.
-    pub(crate) fn reached(&mut self, now: Instant, stage: Stage) {
+    pub(crate) fn reached(&mut self, now: Instant, stage: ProbeStage) {
         if self.silence.is_some_and(|(furthest, _)| furthest < stage) {
             self.silence = Some((stage, now));
         }
@@ -143,7 +143,7 @@ impl Watch {
         &self,
         now: Instant,
         came: Instant,
-        wait: Wait,
+        wait: OutageTimeout,
     ) -> Option<OutageReason> {
         let has_had_its_chance = self
             .asked
@@ -151,7 +151,7 @@ impl Watch {
         // A request was late before the first question.
         let is_silent = self
             .silence
-            .is_some_and(|(_, since)| now - since + Wait::LATE >= wait.silence);
+            .is_some_and(|(_, since)| now - since + OutageTimeout::LATE >= wait.silence);
         if is_silent && has_had_its_chance {
             return Some(OutageReason::Down);
         }
@@ -168,9 +168,9 @@ mod tests {
     /// Lets one caller wait for up to 200 s, while `server` acts on the milliseconds so far.
     fn wait_from(
         now: &mut Instant,
-        watch: &mut Watch,
-        wait: Wait,
-        server: impl Fn(&mut Watch, Instant, u128),
+        watch: &mut ProbeSchedule,
+        wait: OutageTimeout,
+        server: impl Fn(&mut ProbeSchedule, Instant, u128),
     ) -> Option<(OutageReason, u128)> {
         let came = *now;
         (0..2000).find_map(|_| {
@@ -184,46 +184,49 @@ mod tests {
 
     #[test]
     fn a_live_server_gets_each_clients_whole_time() {
-        let (mut now, mut watch) = (Instant::now(), Watch::default());
+        let (mut now, mut watch) = (Instant::now(), ProbeSchedule::default());
         let mut wait = |wait| wait_from(&mut now, &mut watch, wait, |it, _, _| it.answered());
-        assert_eq!(wait(Wait::PATIENT), None);
+        assert_eq!(wait(OutageTimeout::PATIENT), None);
         for _ in 0..2 {
-            let of_hub = Wait::PATIENT.before(Duration::from_secs(10));
+            let of_hub = OutageTimeout::PATIENT.before(Duration::from_secs(10));
             assert_eq!(wait(of_hub), Some((OutageReason::Late, 8800)));
         }
     }
 
     #[test]
     fn a_hung_server_is_waited_for_once() {
-        let (mut now, mut watch) = (Instant::now(), Watch::default());
-        let hung = |watch: &mut Watch, now, _| watch.reached(now, Stage::Sent);
+        let (mut now, mut watch) = (Instant::now(), ProbeSchedule::default());
+        let hung = |watch: &mut ProbeSchedule, now, _| watch.reached(now, ProbeStage::Sent);
         for (pause, expected) in [(0, 27_500), (0, 1000), (30, 1000), (60, 27_500)] {
             now += Duration::from_secs(pause);
-            let waited = wait_from(&mut now, &mut watch, Wait::PATIENT, hung);
+            let waited = wait_from(&mut now, &mut watch, OutageTimeout::PATIENT, hung);
             assert_eq!(waited, Some((OutageReason::Down, expected)));
         }
     }
 
     #[test]
     fn an_impatient_caller_shortens_no_other_wait() {
-        let (mut now, mut watch) = (Instant::now(), Watch::default());
+        let (mut now, mut watch) = (Instant::now(), ProbeSchedule::default());
         let mut wait = |wait| wait_from(&mut now, &mut watch, wait, |_, _, _| ());
-        assert_eq!(wait(Wait::BRIEF), Some((OutageReason::Down, 5000)));
-        assert_eq!(wait(Wait::PATIENT), Some((OutageReason::Down, 22_500)));
+        assert_eq!(wait(OutageTimeout::BRIEF), Some((OutageReason::Down, 5000)));
+        assert_eq!(
+            wait(OutageTimeout::PATIENT),
+            Some((OutageReason::Down, 22_500))
+        );
     }
 
     #[test]
     fn every_stage_may_be_slow() {
-        let slow = |watch: &mut Watch, now, waited| match waited {
-            27_000 => watch.reached(now, Stage::Resolved),
-            52_000 => watch.reached(now, Stage::Connected),
-            77_000 => watch.reached(now, Stage::Sent),
+        let slow = |watch: &mut ProbeSchedule, now, waited| match waited {
+            27_000 => watch.reached(now, ProbeStage::Resolved),
+            52_000 => watch.reached(now, ProbeStage::Connected),
+            77_000 => watch.reached(now, ProbeStage::Sent),
             _ => {}
         };
         let waited = wait_from(
             &mut Instant::now(),
-            &mut Watch::default(),
-            Wait::PATIENT,
+            &mut ProbeSchedule::default(),
+            OutageTimeout::PATIENT,
             slow,
         );
         assert_eq!(waited, Some((OutageReason::Down, 102_500)));

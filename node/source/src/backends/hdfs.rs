@@ -10,9 +10,9 @@ use serde::Deserialize;
 use url::Url;
 
 use crate::backend::Backend;
-use crate::backends::url_parts::{self, Parts, below, encode_path, with_query};
+use crate::backends::url_parts::{self, DecodedUrl, below, encode_path, with_query};
 use crate::listing::{Entry, Page, bounded};
-use crate::ranged::{Description, Ranged};
+use crate::ranged::{FileStat, Ranged};
 use crate::request::requester::Requester;
 use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;
@@ -33,34 +33,34 @@ struct Status {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct One<T> {
+struct FileStatusReply<T> {
     file_status: T,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Many {
-    file_statuses: One<Vec<Status>>,
+struct ListStatusReply {
+    file_statuses: FileStatusReply<Vec<Status>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Batch {
-    partial_listing: Many,
+struct PartialListing {
+    partial_listing: ListStatusReply,
     remaining_entries: u64,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Listing {
-    directory_listing: Batch,
+    directory_listing: PartialListing,
 }
 
 impl Status {
     /// `None` unless this is a file.
-    fn description(&self) -> Option<Description> {
+    fn description(&self) -> Option<FileStat> {
         let version = format!("{} {}", self.file_id, self.modification_time);
-        (self.r#type == "FILE").then(|| Description::new(self.length, &version))
+        (self.r#type == "FILE").then(|| FileStat::new(self.length, &version))
     }
 }
 
@@ -80,7 +80,7 @@ impl Backend for Hdfs {
     }
 
     fn normalize(&self, url: &Url) -> Result<Url, String> {
-        let Parts { host, path, .. } = url_parts::parse(url, [])?;
+        let DecodedUrl { host, path, .. } = url_parts::parse(url, [])?;
         let (scheme, port) = match self.0 {
             "swebhdfs" => ("swebhdfs", 9871),
             _ => ("hdfs", 9870),
@@ -136,10 +136,10 @@ impl Backend for Hdfs {
 struct File<'a>(Requester<'a>);
 
 impl Ranged for File<'_> {
-    fn describe(&self) -> SourceFuture<'_, Description> {
+    fn describe(&self) -> SourceFuture<'_, FileStat> {
         Box::pin(async {
             let url = operation(&self.0, &[("op", Some("GETFILESTATUS"))])?;
-            let found: One<Status> = self.0.json(url).await?;
+            let found: FileStatusReply<Status> = self.0.json(url).await?;
             let description = found.file_status.description();
             description.ok_or_else(|| final_("the URL names a folder; download it with -r"))
         })

@@ -4,7 +4,7 @@ use dfnode_tracker::SourceFailure;
 use url::Url;
 
 use super::amazon::is_region;
-use crate::backends::url_parts::{self, Parts, encode_path, with_query};
+use crate::backends::url_parts::{self, DecodedUrl, encode_path, with_query};
 use crate::listing::Entry;
 use crate::response::failure::final_;
 
@@ -27,7 +27,7 @@ impl Object {
         url: &Url,
         usual: impl FnOnce(Option<&str>) -> Option<String>,
     ) -> Result<Self, String> {
-        let Parts {
+        let DecodedUrl {
             host,
             path,
             parameters: [endpoint, region, version, addressing],

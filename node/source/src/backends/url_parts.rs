@@ -16,7 +16,7 @@ const IN_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
 const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
 
 /// The decoded parts of a URL.
-pub(crate) struct Parts<const N: usize> {
+pub(crate) struct DecodedUrl<const N: usize> {
     pub(crate) host: String,
     /// Without the first `/`.
     pub(crate) path: String,
@@ -24,7 +24,7 @@ pub(crate) struct Parts<const N: usize> {
 }
 
 /// Takes `url` apart. Fails unless its query has only parameters with these `names`.
-pub(crate) fn parse<const N: usize>(url: &Url, names: [&str; N]) -> Result<Parts<N>, String> {
+pub(crate) fn parse<const N: usize>(url: &Url, names: [&str; N]) -> Result<DecodedUrl<N>, String> {
     let scheme = url.scheme();
     if has_user_info(url) {
         let advice = match scheme {
@@ -50,7 +50,7 @@ pub(crate) fn parse<const N: usize>(url: &Url, names: [&str; N]) -> Result<Parts
         return Err("a name with `.` or `..` between slashes cannot be read".to_owned());
     }
     let host = url.host_str().filter(|host| !host.is_empty());
-    Ok(Parts {
+    Ok(DecodedUrl {
         host: host.ok_or("the URL names no host")?.to_owned(),
         path: path.into_owned(),
         parameters,

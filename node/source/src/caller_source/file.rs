@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::{Sharing, TRUSTED_THREADS, UNTRUSTED_THREADS, blocking};
-use crate::ranged::{Description, Ranged};
+use crate::ranged::{FileStat, Ranged};
 use crate::response::failure::{SourceFuture, final_, transient};
 
 /// Describing a file is cheap, so chunks are short.
@@ -31,7 +31,7 @@ const COARSE_TICK: Duration = Duration::from_secs(2);
 pub(super) struct OpenFile {
     descriptor: Arc<Descriptor>,
     threads: &'static Semaphore,
-    passed: Description,
+    passed: FileStat,
 }
 
 fn unreadable(error: &io::Error) -> SourceFailure {
@@ -65,7 +65,7 @@ impl OpenFile {
         };
         let found = metadata(&descriptor, threads).await?;
         sleep(time_to_settle(&found)).await;
-        let passed = Description::of_file(&found);
+        let passed = FileStat::of_file(&found);
         let is_shared = match on_mount {
             Ok(()) => blocking(threads, move || check_path(&path, &found)).await?,
             Err(why) => Err(why),
@@ -143,9 +143,9 @@ fn check_path(path: &Path, passed: &Metadata) -> Result<(), String> {
 }
 
 impl Ranged for OpenFile {
-    fn describe(&self) -> SourceFuture<'_, Description> {
+    fn describe(&self) -> SourceFuture<'_, FileStat> {
         Box::pin(async {
-            let found = Description::of_file(&metadata(&self.descriptor, self.threads).await?);
+            let found = FileStat::of_file(&metadata(&self.descriptor, self.threads).await?);
             // The path may name another file by now. A refusal concerns only this caller, which opens it again.
             let gone = SourceFailure::Refused { status: 410 };
             Some(found)

@@ -20,7 +20,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::ranged::{Description, MAX_CHUNK_BYTES, Ranged};
+use crate::ranged::{FileStat, MAX_CHUNK_BYTES, Ranged};
 use crate::response::failure::{SourceFuture, final_, transient};
 
 /// How long a helper may take for one question.
@@ -36,10 +36,10 @@ pub fn program_name(scheme: &str) -> String {
 }
 
 /// Parses `LENGTH VERSION`.
-pub fn description(text: &str) -> Option<Description> {
+pub fn description(text: &str) -> Option<FileStat> {
     let (length, version) = text.trim().split_once(' ')?;
     let version = Some(version.trim()).filter(|it| !it.contains('\n'))?;
-    Some(Description::new(length.parse().ok()?, version))
+    Some(FileStat::new(length.parse().ok()?, version))
 }
 
 /// What the node asks. It travels as two numbers of eight bytes.
@@ -176,7 +176,7 @@ async fn receive(socket: &UnixStream, mut bytes: &mut [u8]) -> io::Result<()> {
 }
 
 impl Ranged for HelperLink {
-    fn describe(&self) -> SourceFuture<'_, Description> {
+    fn describe(&self) -> SourceFuture<'_, FileStat> {
         Box::pin(async {
             let text = self.ask(DESCRIBE, 0).await?;
             let what = "the helper must answer `describe` with one line: LENGTH VERSION";

@@ -83,7 +83,7 @@ impl PendingRequest {
 
 /// An open request.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Slot {
+pub(super) struct OpenRequest {
     applicant: PendingRequest,
     admitted: Instant,
     /// The open requests when it was admitted, with itself.
@@ -134,7 +134,7 @@ impl RefusalCount {
 
 /// What follows a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum AfterRefusal {
     /// The request waits for its turn, and is sent again.
     Requeue,
     /// Its caller gets the refusal.
@@ -142,7 +142,7 @@ pub(super) enum Verdict {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Limit {
+struct LearnedLimit {
     width: usize,
     /// The width at the last refusal.
     refused_width: usize,
@@ -150,7 +150,7 @@ struct Limit {
     /// Until when a refusal may mean that this host has used up a quota.
     quota_until: Instant,
     /// The probes of new requests, and of those that were refused before. One broken file thus delays no other.
-    probes: [Probes; 2],
+    probes: [LimitProbes; 2],
     paused_until: Instant,
     pause: Duration,
     /// The end of a pause that the server has asked of an optional request.
@@ -158,12 +158,12 @@ struct Limit {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Probes {
+struct LimitProbes {
     last: Instant,
     interval: Duration,
 }
 
-impl Probes {
+impl LimitProbes {
     const fn new(now: Instant) -> Self {
         Self {
             last: now,
@@ -172,7 +172,7 @@ impl Probes {
     }
 }
 
-impl Limit {
+impl LearnedLimit {
     fn next_probe(&self, applicant: PendingRequest) -> Instant {
         let probes = self.probes[usize::from(applicant.was_refused)];
         probes.last + probes.interval
@@ -201,7 +201,7 @@ pub(super) struct Admission<T> {
     /// Those with a cap, by that.
     capped: BTreeMap<usize, usize>,
     served: [ServedCounts; 2],
-    limits: BTreeMap<u64, Limit>,
+    limits: BTreeMap<u64, LearnedLimit>,
     queue: VecDeque<Waiter<T>>,
     next_id: u64,
     /// The caller that has left the queue last.
@@ -233,7 +233,7 @@ fn is_within(now: Instant, then: Option<Instant>, age: Duration) -> bool {
 }
 
 impl<T> Admission<T> {
-    fn limit(&self, now: Instant, caller: u64) -> Option<&Limit> {
+    fn limit(&self, now: Instant, caller: u64) -> Option<&LearnedLimit> {
         let limit = self.limits.get(&caller);
         limit.filter(|it| now - it.refused < LIMIT_LIFETIME)
     }
@@ -267,7 +267,7 @@ impl<T> Admission<T> {
     }
 
     pub(super) fn fits(&self, now: Instant, applicant: PendingRequest) -> bool {
-        let fits_limit = |it: &Limit| {
+        let fits_limit = |it: &LearnedLimit| {
             now >= it.paused_until && (self.open < it.width || now >= it.next_probe(applicant))
         };
         self.free_of_cap(applicant) > 0
@@ -280,7 +280,7 @@ impl<T> Admission<T> {
             }
     }
 
-    fn admit(&mut self, now: Instant, applicant: PendingRequest) -> Slot {
+    fn admit(&mut self, now: Instant, applicant: PendingRequest) -> OpenRequest {
         self.limits
             .retain(|_, it| now - it.refused < LIMIT_LIFETIME);
         self.open += 1;
@@ -300,7 +300,7 @@ impl<T> Admission<T> {
             }
             (Urgency::Prompt | Urgency::Question | Urgency::Content, _) => {}
         }
-        Slot {
+        OpenRequest {
             applicant,
             admitted: now,
             level: self.open,
@@ -310,7 +310,11 @@ impl<T> Admission<T> {
     }
 
     /// Admits a request if it need not wait. Call [`poll`](Self::poll) first, so that it overtakes nobody.
-    pub(super) fn try_admit(&mut self, now: Instant, applicant: PendingRequest) -> Option<Slot> {
+    pub(super) fn try_admit(
+        &mut self,
+        now: Instant,
+        applicant: PendingRequest,
+    ) -> Option<OpenRequest> {
         self.fits(now, applicant)
             .then(|| self.admit(now, applicant))
     }
@@ -339,7 +343,7 @@ impl<T> Admission<T> {
     }
 
     /// The next request of the queue whose turn has come.
-    pub(super) fn poll(&mut self, now: Instant) -> Option<(T, Slot)> {
+    pub(super) fn poll(&mut self, now: Instant) -> Option<(T, OpenRequest)> {
         let fits = |it: &Waiter<T>| self.fits(now, it.applicant);
         let is_other = |it: &Waiter<T>| it.applicant.caller != self.last_caller && fits(it);
         let index = self.queue.iter().position(is_other);
@@ -357,7 +361,7 @@ impl<T> Admission<T> {
     }
 
     /// Records that a request has got content.
-    pub(super) fn on_served(&mut self, now: Instant, slot: &mut Slot, by: Responder) {
+    pub(super) fn on_served(&mut self, now: Instant, slot: &mut OpenRequest, by: Responder) {
         if slot.served_by.is_some() {
             return;
         }
@@ -370,12 +374,12 @@ impl<T> Admission<T> {
         limit.pause = Duration::ZERO;
         if slot.level > limit.refused_width {
             limit.width = limit.width.max(slot.level - 1).saturating_add(2);
-            limit.probes = [Probes::new(now); 2];
+            limit.probes = [LimitProbes::new(now); 2];
         }
     }
 
     /// Records the end of a request, whatever its outcome.
-    pub(super) fn on_end(&mut self, now: Instant, slot: &Slot) {
+    pub(super) fn on_end(&mut self, now: Instant, slot: &OpenRequest) {
         self.open -= 1;
         if let Some(open) = self.capped.get_mut(&slot.applicant.cap) {
             *open -= 1;
@@ -404,7 +408,7 @@ impl<T> Admission<T> {
     pub(super) fn forgive(&mut self, now: Instant, caller: u64) {
         if let Some(limit) = self.limits.get_mut(&caller) {
             (limit.paused_until, limit.pause) = (now, Duration::ZERO);
-            limit.probes = [Probes::new(now); 2];
+            limit.probes = [LimitProbes::new(now); 2];
         }
     }
 
@@ -413,7 +417,7 @@ impl<T> Admission<T> {
         self.restrict(now, caller, width.unwrap_or(self.open));
     }
 
-    fn restrict(&mut self, now: Instant, caller: u64, width: usize) -> &mut Limit {
+    fn restrict(&mut self, now: Instant, caller: u64, width: usize) -> &mut LearnedLimit {
         let oldest = self.limits.iter().min_by_key(|it| it.1.refused);
         if let Some((&oldest, _)) = oldest
             && self.limits.len() >= MAX_CALLERS
@@ -421,12 +425,12 @@ impl<T> Admission<T> {
         {
             self.limits.remove(&oldest);
         }
-        let limit = self.limits.entry(caller).or_insert_with(|| Limit {
+        let limit = self.limits.entry(caller).or_insert_with(|| LearnedLimit {
             width,
             refused_width: width,
             refused: now,
             quota_until: now,
-            probes: [Probes::new(now); 2],
+            probes: [LimitProbes::new(now); 2],
             paused_until: now,
             pause: Duration::ZERO,
             optional_from: now,
@@ -443,11 +447,11 @@ impl<T> Admission<T> {
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
-        slot: &Slot,
+        slot: &OpenRequest,
         strikes: &mut RefusalCount,
         refusal: Refusal,
         heard: Option<Instant>,
-    ) -> Verdict {
+    ) -> AfterRefusal {
         let PendingRequest {
             caller, urgency, ..
         } = slot.applicant;
@@ -458,7 +462,7 @@ impl<T> Admission<T> {
         let others = self.open - 1;
         if urgency == Urgency::Optional {
             self.restrict(now, caller, others).optional_from = now + named;
-            return Verdict::Fail;
+            return AfterRefusal::Fail;
         }
         let is_crowded = self.is_crowded(now, responder, slot.admitted, heard);
         let quota_until = self.limit(now, caller).map(|it| it.quota_until);
@@ -469,7 +473,7 @@ impl<T> Admission<T> {
             && matches!(refusal, Refusal::Busy(_, None))
             && has_asked_hard;
         if urgency == Urgency::Prompt || !is_crowded && !may_be_quota {
-            return Verdict::Fail;
+            return AfterRefusal::Fail;
         }
         let was_passed = |at| self.last_served > Some(at);
         let serves_others = is_crowded || strikes.last.is_some_and(was_passed);
@@ -493,12 +497,12 @@ impl<T> Admission<T> {
             || strikes.at_quota > MAX_QUOTA_STRIKES
             || named > Pause::SHORT
         {
-            return Verdict::Fail;
+            return AfterRefusal::Fail;
         }
         if !is_crowded && limit.paused_until <= slot.admitted {
             limit.pause = (limit.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE);
             limit.paused_until = now + limit.pause;
         }
-        Verdict::Requeue
+        AfterRefusal::Requeue
     }
 }

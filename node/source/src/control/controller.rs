@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::admission::{Admission, PendingRequest, Refusal, RefusalCount, Slot, Verdict};
-use super::levels::Width;
+use super::admission::{
+    Admission, AfterRefusal, OpenRequest, PendingRequest, Refusal, RefusalCount,
+};
+use super::levels::TargetConcurrency;
 use super::rates::{MAX_READS_ON_TRIAL, Rates};
 
 /// The limit on the connections to a server that is no object store.
@@ -83,14 +85,14 @@ impl<T> Controller<T> {
     pub(super) fn on_refused(
         &mut self,
         now: Instant,
-        slot: &Slot,
+        slot: &OpenRequest,
         strikes: &mut RefusalCount,
         refusal: Refusal,
-    ) -> Verdict {
+    ) -> AfterRefusal {
         let before = self.last_refusal.replace(now);
         let is_rare = self.is_store && before.is_none_or(|at| now - at >= ERRORS_WITHIN);
         if is_rare {
-            return Verdict::Fail;
+            return AfterRefusal::Fail;
         }
         (self.admission).on_refused(now, slot, strikes, refusal, self.rates.heard)
     }
@@ -102,7 +104,7 @@ impl<T> Controller<T> {
         applicant: PendingRequest,
         open: usize,
         connections: usize,
-    ) -> Width {
+    ) -> TargetConcurrency {
         let (reads, found) = (self.rates.reads.max(1), self.rates.finding(now));
         let usual = if self.is_store {
             connections
@@ -111,17 +113,23 @@ impl<T> Controller<T> {
         };
         let (allowed, free) = self.admission.optional_places(now, applicant);
         let most = (usual.min(allowed) / reads).min(open.max(1).saturating_add(free));
-        match found.map_or(Width::Unmeasured, |it| it.width) {
-            _ if most <= 1 || self.is_cold(now) => Width::One,
-            Width::Unmeasured | Width::Trial if reads > MAX_READS_ON_TRIAL => Width::One,
-            Width::Settled(all) if all <= reads => Width::One,
-            Width::Growing(all) if all.div_ceil(reads) < most => {
-                Width::Growing(all.div_ceil(reads))
+        match found.map_or(TargetConcurrency::Unmeasured, |it| it.width) {
+            _ if most <= 1 || self.is_cold(now) => TargetConcurrency::One,
+            TargetConcurrency::Unmeasured | TargetConcurrency::Trial
+                if reads > MAX_READS_ON_TRIAL =>
+            {
+                TargetConcurrency::One
             }
-            Width::Growing(all) | Width::Settled(all) => {
-                Width::Settled(all.div_ceil(reads).min(most))
+            TargetConcurrency::Settled(all) if all <= reads => TargetConcurrency::One,
+            TargetConcurrency::Growing(all) if all.div_ceil(reads) < most => {
+                TargetConcurrency::Growing(all.div_ceil(reads))
             }
-            width @ (Width::Unmeasured | Width::Trial | Width::One) => width,
+            TargetConcurrency::Growing(all) | TargetConcurrency::Settled(all) => {
+                TargetConcurrency::Settled(all.div_ceil(reads).min(most))
+            }
+            width @ (TargetConcurrency::Unmeasured
+            | TargetConcurrency::Trial
+            | TargetConcurrency::One) => width,
         }
     }
 }

@@ -10,12 +10,12 @@ use super::rates::LastBytes;
 use crate::events::SourceEvent;
 
 /// Measures one response, from its request until this is dropped.
-pub(crate) struct Flow {
+pub(crate) struct ResponseMeter {
     pub(crate) server: Arc<Server>,
     last: Mutex<Option<LastBytes>>,
 }
 
-impl Flow {
+impl ResponseMeter {
     pub(crate) fn new(server: Arc<Server>) -> Self {
         Self {
             server,
@@ -36,7 +36,7 @@ impl Flow {
     }
 }
 
-impl Drop for Flow {
+impl Drop for ResponseMeter {
     fn drop(&mut self) {
         if self.last.get_mut().is_some() {
             self.server.controller.lock().rates.on_end(Instant::now());

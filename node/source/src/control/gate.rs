@@ -17,7 +17,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::info;
 
 use super::Server;
-use super::admission::{PendingRequest, Refusal, RefusalCount, Responder, Slot, Urgency, Verdict};
+use super::admission::{
+    AfterRefusal, OpenRequest, PendingRequest, Refusal, RefusalCount, Responder, Urgency,
+};
 use crate::held::{Held, held};
 use crate::response::failure::named_pause;
 
@@ -56,7 +58,7 @@ pub struct Gate {
 /// A place at a server, which is given up when this is dropped.
 pub(super) struct Permit {
     server: Arc<Server>,
-    slot: Mutex<Slot>,
+    slot: Mutex<OpenRequest>,
 }
 
 impl Drop for Permit {
@@ -80,7 +82,7 @@ impl Server {
         }
     }
 
-    fn permit(self: &Arc<Self>, slot: Slot) -> Permit {
+    fn permit(self: &Arc<Self>, slot: OpenRequest) -> Permit {
         Permit {
             server: Arc::clone(self),
             slot: Mutex::new(slot),
@@ -89,16 +91,16 @@ impl Server {
 }
 
 /// Takes a request out of the queue when it is dropped.
-struct Queued<'a>(&'a Gate, u64);
+struct QueueGuard<'a>(&'a Gate, u64);
 
-impl<'a> Queued<'a> {
+impl<'a> QueueGuard<'a> {
     fn new(gate: &'a Gate, id: u64) -> Self {
         *gate.server.queued.lock().entry(gate.download).or_default() += 1;
         Self(gate, id)
     }
 }
 
-impl Drop for Queued<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let (server, download) = (&self.0.server, &self.0.download);
         server.controller.lock().admission.cancel(self.1);
@@ -233,7 +235,10 @@ impl Gate {
                 return None;
             }
             let (waker, turn) = oneshot::channel();
-            (Queued::new(self, admission.enqueue(applicant, waker)), turn)
+            (
+                QueueGuard::new(self, admission.enqueue(applicant, waker)),
+                turn,
+            )
         };
         let mut turn = pin!(turn);
         loop {
@@ -295,7 +300,7 @@ impl Gate {
                 Reply::Disconnected | Reply::Failed => return Some(outcome),
             };
             let is_repeated = strikes.has_any();
-            if is_nested || self.judge(&permit, &mut strikes, refusal) == Verdict::Fail {
+            if is_nested || self.judge(&permit, &mut strikes, refusal) == AfterRefusal::Fail {
                 return Some(outcome);
             }
             if is_repeated && matches!(refusal, Refusal::Busy(Responder::Origin, _)) {
@@ -350,7 +355,7 @@ impl Gate {
         }
     }
 
-    fn judge(&self, permit: &Permit, strikes: &mut RefusalCount, refusal: Refusal) -> Verdict {
+    fn judge(&self, permit: &Permit, strikes: &mut RefusalCount, refusal: Refusal) -> AfterRefusal {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let was_limited = controller.admission.has_limits(now);
         let verdict = controller.on_refused(now, &permit.slot.lock(), strikes, refusal);

@@ -44,7 +44,7 @@ pub(super) fn level_of(responses: u32) -> usize {
 
 /// How many requests should be open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Width {
+pub(crate) enum TargetConcurrency {
     /// One for each read, until the rate is known.
     Unmeasured,
     /// Two for each read, to see whether that pays.
@@ -122,7 +122,7 @@ impl Sample {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Level {
+struct RateAtConcurrency {
     current: Sample,
     previous: Sample,
     seen: Option<Instant>,
@@ -130,7 +130,7 @@ struct Level {
     peak: Option<(Sample, Instant)>,
 }
 
-impl Level {
+impl RateAtConcurrency {
     fn recent(&self) -> Sample {
         self.current.plus(self.previous)
     }
@@ -144,11 +144,11 @@ impl Level {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Levels([Level; LEVELS]);
+pub(super) struct Levels([RateAtConcurrency; LEVELS]);
 
 /// What the levels say. The rates are in bytes per second.
 pub(super) struct LevelVerdict {
-    pub(super) width: Width,
+    pub(super) width: TargetConcurrency,
     /// The rate of one response among the fewest.
     pub(super) single_rate: u64,
     pub(super) best_rate: u64,
@@ -174,7 +174,10 @@ impl Levels {
     /// Returns `None` until a level counts.
     pub(super) fn finding(&self, now: Instant) -> Option<LevelVerdict> {
         let mut levels = self.0.iter();
-        let fewest = levels.by_ref().map(Level::best).find(|it| it.counts())?;
+        let fewest = levels
+            .by_ref()
+            .map(RateAtConcurrency::best)
+            .find(|it| it.counts())?;
         let known = levels
             .filter_map(|level| Some((level.best(), level.seen?)))
             .filter(|(sample, _)| sample.counts());
@@ -197,11 +200,11 @@ impl Levels {
         let is_crowded =
             best.rate_of_each() < fewest.rate_of_each() / 2 || best.responses() >= MANY_RESPONSES;
         let width = match (pays, has_tried_more) {
-            (false, false) => Width::Trial,
-            (false, true) => Width::One,
-            (true, false) if is_crowded => Width::Growing(times(GROWTH / 2.0)),
-            (true, false) => Width::Growing(times(GROWTH)),
-            (true, true) => Width::Settled(times(HEADROOM)),
+            (false, false) => TargetConcurrency::Trial,
+            (false, true) => TargetConcurrency::One,
+            (true, false) if is_crowded => TargetConcurrency::Growing(times(GROWTH / 2.0)),
+            (true, false) => TargetConcurrency::Growing(times(GROWTH)),
+            (true, true) => TargetConcurrency::Settled(times(HEADROOM)),
         };
         Some(LevelVerdict {
             width,
@@ -231,11 +234,11 @@ mod tests {
         observe(1, 200_000, 10);
         observe(12, 200_000, 10);
         let wide = observe(30, 200_000, 50);
-        assert!(matches!(wide, Some(Width::Growing(60..))));
+        assert!(matches!(wide, Some(TargetConcurrency::Growing(60..))));
         assert_eq!(observe(30, 50_000, 30), wide);
         assert!(matches!(
             observe(30, 50_000, 300),
-            Some(Width::Settled(..20))
+            Some(TargetConcurrency::Settled(..20))
         ));
     }
 }

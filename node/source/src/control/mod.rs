@@ -29,13 +29,13 @@ use url::{Position, Url};
 pub use self::admission::{Responder, Urgency};
 use self::controller::Controller;
 pub(crate) use self::controller::MAX_WEB_CONNECTIONS;
-pub(crate) use self::flow::Flow;
+pub(crate) use self::flow::ResponseMeter;
 use self::gate::Permit;
 pub(crate) use self::gate::is_refusal;
 pub use self::gate::{Gate, Reply};
-pub(crate) use self::levels::Width;
+pub(crate) use self::levels::TargetConcurrency;
 use self::share::ReservedMemory;
-pub(crate) use self::share::{Allowance, ReadShare, Resources};
+pub(crate) use self::share::{ReadAllowance, ReadResources, ReadShare};
 
 /// Beyond this many servers, those without a request are forgotten, unless they have lately refused one.
 const MAX_SERVERS: usize = 256;
@@ -50,14 +50,14 @@ type QueuedDownloads = Mutex<BTreeMap<[u8; 32], usize>>;
 
 /// The controllers of all servers.
 #[derive(Default)]
-pub(crate) struct Servers {
+pub(crate) struct ServerControllers {
     all: Mutex<BTreeMap<String, Arc<Server>>>,
     memory: Arc<ReservedMemory>,
     caps: RwLock<Option<ConnectionCaps>>,
     queued: Arc<QueuedDownloads>,
 }
 
-impl Servers {
+impl ServerControllers {
     /// The server of a web `url`.
     pub(crate) fn of(&self, url: &Url) -> Arc<Server> {
         let name = &url[Position::BeforeHost..Position::AfterPort];
@@ -97,7 +97,7 @@ impl Servers {
     }
 }
 
-impl fmt::Debug for Servers {
+impl fmt::Debug for ServerControllers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Servers(…)")
     }

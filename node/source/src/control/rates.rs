@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::levels::{LevelTimes, LevelVerdict, Levels, Sample, Width, level_of};
+use super::levels::{LevelTimes, LevelVerdict, Levels, Sample, TargetConcurrency, level_of};
 
 /// The rates are forgotten after a pause of this length, because the next file may be served differently.
 const FORGET_AFTER: Duration = Duration::from_secs(1);
@@ -100,7 +100,10 @@ impl Rates {
         self.advance(now);
         let width = self.finding(now).map(|it| it.width);
         self.flowing as usize <= MAX_READS_ON_TRIAL
-            && matches!(width, Some(Width::Growing(_) | Width::Settled(_)))
+            && matches!(
+                width,
+                Some(TargetConcurrency::Growing(_) | TargetConcurrency::Settled(_))
+            )
     }
 
     /// Records the time since the last sample.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::gate::Gate;
-use super::levels::Width;
+use super::levels::TargetConcurrency;
 
 /// The long reads of all servers, and the bytes that they have reserved.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(super) struct ReservedMemory {
 
 /// What the host has for all long reads.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Resources {
+pub(crate) struct ReadResources {
     pub(crate) memory_bytes: u64,
     /// The limit on the connections to one server.
     pub(crate) connections: usize,
@@ -25,8 +25,8 @@ pub(crate) struct Resources {
 
 /// One read's share. The rates are in bytes per second, and zero while they are unknown.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Allowance {
-    pub(crate) width: Width,
+pub(crate) struct ReadAllowance {
+    pub(crate) width: TargetConcurrency,
     /// The rate of one response.
     pub(crate) single_rate: u64,
     /// The rate that the read can expect in all.
@@ -43,12 +43,12 @@ pub(crate) struct Allowance {
 /// Counts a long read and its memory until it is dropped.
 pub(crate) struct ReadShare {
     pub(crate) gate: Gate,
-    resources: Resources,
+    resources: ReadResources,
     reserved: u64,
 }
 
 impl ReadShare {
-    pub(crate) fn take(gate: Gate, resources: Resources) -> Self {
+    pub(crate) fn take(gate: Gate, resources: ReadResources) -> Self {
         let mut controller = gate.server.controller.lock();
         controller.rates.advance(Instant::now());
         controller.rates.reads += 1;
@@ -62,7 +62,7 @@ impl ReadShare {
     }
 
     /// The share of a read that has so many `open` requests.
-    pub(crate) fn advice(&self, open: usize) -> Allowance {
+    pub(crate) fn advice(&self, open: usize) -> ReadAllowance {
         let (server, connections) = (&self.gate.server, self.resources.connections);
         let mut controller = server.controller.lock();
         let now = Instant::now();
@@ -70,7 +70,7 @@ impl ReadShare {
         let (rates, found) = (&controller.rates, controller.rates.finding(now));
         let (memory, budget) = (&server.memory, self.resources.memory_bytes);
         let of_others = memory.reserved.load(Relaxed).saturating_sub(self.reserved);
-        Allowance {
+        ReadAllowance {
             width: controller.width(now, self.gate.applicant, open, connections),
             single_rate: (found.as_ref()).map_or_else(|| rates.guess(), |it| it.single_rate),
             total_rate: found.map_or(0, |it| it.best_rate / rates.reads as u64),

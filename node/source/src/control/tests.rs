@@ -57,7 +57,7 @@ const FILE: Call = Call {
 impl Model {
     fn new(refuses: fn(&Asked) -> bool) -> Self {
         Self {
-            server: Servers::default().of(&"http://a/".parse().unwrap()),
+            server: ServerControllers::default().of(&"http://a/".parse().unwrap()),
             refuses,
             open: AtomicUsize::new(0),
             most_open: AtomicUsize::new(0),
@@ -103,7 +103,7 @@ impl Model {
             return (false, waited);
         };
         let (flow, end) = (
-            Flow::new(Arc::clone(&self.server)),
+            ResponseMeter::new(Arc::clone(&self.server)),
             Instant::now() + call.lasts,
         );
         while Instant::now() < end {

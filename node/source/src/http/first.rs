@@ -9,16 +9,16 @@ use hyper::header::{self, HeaderMap, HeaderName};
 use tokio::time::sleep;
 
 use super::part::unchanged_headers;
-use super::{ParsedResponse, Read, range_header};
+use super::{HttpRead, ParsedResponse, range_header};
 use crate::backends::url_parts::has_ticket;
 use crate::held::{Held, held, is_transfer_coded};
 use crate::is_web;
 use crate::parent::Parents;
-use crate::parent::protocol::Reason;
+use crate::parent::protocol::FallbackReason;
 use crate::request::PROBE_BYTES;
-use crate::request::hints::Strategy;
+use crate::request::hints::ReadStrategy;
 use crate::response::Response;
-use crate::response::body::{BodyTail, ReadError, Window};
+use crate::response::body::{BodyRange, BodyTail, ReadError};
 use crate::response::failure::{final_, transient};
 use crate::response::reuse::OpenResponse;
 use crate::response::validators::settles_in;
@@ -37,21 +37,23 @@ const COMPARED_HEADERS: [HeaderName; 5] = [
     header::CONTENT_DISPOSITION,
 ];
 
-impl Read<'_> {
+impl HttpRead<'_> {
     /// Performs a task's first read, which fetches the metadata and the first bytes in one response.
     pub(super) async fn probe(&self) -> Result<u64, ReadError> {
         let (hints, key) = self.hints();
         let parents = self.parents();
         let first = self.context.take_first_response();
-        let first = first.filter(|_| hints.strategy(key) < Strategy::Whole);
+        let first = first.filter(|_| hints.strategy(key) < ReadStrategy::Whole);
         if let Some(first) = first
             && let Some(bytes) = self.begin_with(first, parents).await?
         {
             return Ok(bytes);
         }
         match hints.strategy(key) {
-            Strategy::Conditional | Strategy::Unconditional => {}
-            strategy @ (Strategy::Whole | Strategy::Once) => return self.plain(strategy).await,
+            ReadStrategy::Conditional | ReadStrategy::Unconditional => {}
+            strategy @ (ReadStrategy::Whole | ReadStrategy::Once) => {
+                return self.plain(strategy).await;
+            }
         }
         let request = self.context.request;
         if self.request.probe.start > 0
@@ -73,7 +75,7 @@ impl Read<'_> {
             Err(SourceFailure::Transient { .. })
                 if hints.record_range_failure(key, !is_web(&request.url)) =>
             {
-                return self.plain(Strategy::Whole).await;
+                return self.plain(ReadStrategy::Whole).await;
             }
             Err(failure) => return Err(failure.into()),
         };
@@ -98,7 +100,7 @@ impl Read<'_> {
         }
         if answer.held.total() == Some(end) && self.may_be_cut(end).await {
             drop(answer);
-            return self.plain(Strategy::Whole).await;
+            return self.plain(ReadStrategy::Whole).await;
         }
         match (parents, answer.held) {
             (Some(parents), Held::Part { first: 0, .. }) => {
@@ -107,7 +109,7 @@ impl Read<'_> {
                 }
                 answer = self.context.get(None, &range_header(&(0..length))).await?;
             }
-            (Some(parents), Held::Whole { .. }) => parents.count(Reason::UnfitResponse),
+            (Some(parents), Held::Whole { .. }) => parents.count(FallbackReason::UnfitResponse),
             _ => {}
         }
         Box::pin(self.take_probe(answer, end)).await
@@ -132,7 +134,7 @@ impl Read<'_> {
             Held::Whole { length: None } => {
                 let (host, given) = (answer.host.clone(), self.whole(answer).await?);
                 if given == end && self.may_be_cut(end).await {
-                    hints.fall_back(key, Strategy::Whole);
+                    hints.fall_back(key, ReadStrategy::Whole);
                     return Err(transient(format!("{host} may have sent only a part")).into());
                 }
                 Ok(given)
@@ -148,7 +150,7 @@ impl Read<'_> {
                     return Err(failure.into());
                 }
                 drain(answer.response).await;
-                self.plain(Strategy::Whole).await
+                self.plain(ReadStrategy::Whole).await
             }
         }
     }
@@ -242,9 +244,9 @@ impl Read<'_> {
             return Ok(None);
         }
         let given = self.begin(first, have).await?;
-        let window = Window {
+        let window = BodyRange {
             can_resume: true,
-            ..Window::all(Some(end - have))
+            ..BodyRange::all(Some(end - have))
         };
         let more = self.sink.pump(rest.response, window, &rest.host).await?;
         Ok(Some(given + more))
@@ -292,9 +294,9 @@ impl Read<'_> {
     ) -> Result<u64, ReadError> {
         self.note_given(&answer);
         self.emit_head(answer.head, answer.varies, offset).await?;
-        let window = Window {
+        let window = BodyRange {
             can_resume: true,
-            ..Window::all(Some(have))
+            ..BodyRange::all(Some(have))
         };
         self.sink.pump(answer.response, window, &answer.host).await
     }
@@ -304,7 +306,7 @@ impl Read<'_> {
         let length = answer.head.length;
         self.note_given(&answer);
         self.emit_head(answer.head, answer.varies, 0).await?;
-        let window = Window::all(length);
+        let window = BodyRange::all(length);
         let given = self
             .sink
             .pump(answer.response, window, &answer.host)
@@ -321,7 +323,7 @@ impl Read<'_> {
     }
 
     /// Reads the resource with a plain GET (no condition, no range), which every server supports.
-    pub(super) async fn plain(&self, strategy: Strategy) -> Result<u64, ReadError> {
+    pub(super) async fn plain(&self, strategy: ReadStrategy) -> Result<u64, ReadError> {
         let (hints, key) = self.hints();
         let read = self.plainly(strategy).await;
         let has_failed = match &read {
@@ -332,7 +334,7 @@ impl Read<'_> {
         read
     }
 
-    async fn plainly(&self, strategy: Strategy) -> Result<u64, ReadError> {
+    async fn plainly(&self, strategy: ReadStrategy) -> Result<u64, ReadError> {
         let mut answer = self.context.get(None, &HeaderMap::new()).await?;
         let host = &answer.host;
         let length = match answer.held {
@@ -376,7 +378,7 @@ impl Read<'_> {
         let (hints, key) = self.hints();
         hints.fall_back(key, strategy);
         (answer.head.length, answer.head.ranges) = (length, false);
-        if strategy == Strategy::Once && self.context.request.content.is_none() {
+        if strategy == ReadStrategy::Once && self.context.request.content.is_none() {
             answer.head.validators = Validators::default();
             answer.head.checksum = answer.head.digest.take().or(answer.head.checksum);
         }
@@ -434,7 +436,7 @@ impl Read<'_> {
             || !headers_match(one, two)
         {
             drop((first, rest));
-            return self.plain(Strategy::Once).await;
+            return self.plain(ReadStrategy::Once).await;
         }
         let head = SourceHead {
             ranges: false,
@@ -442,14 +444,14 @@ impl Read<'_> {
         };
         self.emit_head(head, first.varies, 0).await?;
         let mut seam = BodyTail::of(usize::try_from(have - from).unwrap_or(usize::MAX));
-        let window = Window::all(Some(have));
+        let window = BodyRange::all(Some(have));
         let given = self
             .sink
             .pump_between(first.response, window, &first.host, None, &mut seam)
             .await?;
-        let window = Window {
+        let window = BodyRange {
             skip: have - from,
-            ..Window::all(Some(total - from))
+            ..BodyRange::all(Some(total - from))
         };
         let more = self
             .sink
@@ -463,7 +465,7 @@ impl Read<'_> {
             .await;
         if matches!(more, Err(ReadError::Failed(_))) {
             // The content changed, or the server timed out while the first body was being read.
-            hints.fall_back(key, Strategy::Once);
+            hints.fall_back(key, ReadStrategy::Once);
         }
         Ok(given + more?)
     }

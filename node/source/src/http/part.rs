@@ -10,14 +10,14 @@ use hyper::header::{self, HeaderMap};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{ParsedResponse, Read, headers, range_header};
+use super::{HttpRead, ParsedResponse, headers, range_header};
 use crate::held::Held;
 use crate::parts::Role;
 use crate::redact::host_of;
-use crate::request::hints::Strategy;
+use crate::request::hints::ReadStrategy;
 use crate::request::send::RequestTarget;
 use crate::response::Response;
-use crate::response::body::{ReadError, Window};
+use crate::response::body::{BodyRange, ReadError};
 use crate::response::failure::final_;
 use crate::response::version_match::{Mismatches, VersionMatch};
 
@@ -33,12 +33,12 @@ const MAX_WARM_WAIT: Duration = Duration::from_millis(500);
 /// A response with bytes of a known version.
 pub(super) struct FoundPart {
     pub(super) answer: ParsedResponse,
-    window: Window,
+    window: BodyRange,
     /// The remembered redirect target that gave it, if any.
     redirect: Option<RequestTarget>,
 }
 
-impl Read<'_> {
+impl HttpRead<'_> {
     /// Reads a range of a known version.
     pub(super) async fn part(&self, meta: &Meta, range: Range<u64>) -> Result<u64, ReadError> {
         let (start, (hints, key)) = (range.start, self.hints());
@@ -49,9 +49,9 @@ impl Read<'_> {
         {
             self.emit_head(open.head.clone(), open.varies, start)
                 .await?;
-            let window = Window {
+            let window = BodyRange {
                 can_resume: true,
-                ..Window::all(Some(length))
+                ..BodyRange::all(Some(length))
             };
             return self
                 .sink
@@ -87,8 +87,8 @@ impl Read<'_> {
         let (hints, key) = self.hints();
         let mut redirect = hints.redirect(key, meta.version);
         let mut others = Mismatches::default();
-        let mut by_range = meta.ranges && hints.strategy(key) < Strategy::Whole;
-        let mut has_condition = hints.strategy(key) != Strategy::Unconditional;
+        let mut by_range = meta.ranges && hints.strategy(key) < ReadStrategy::Whole;
+        let mut has_condition = hints.strategy(key) != ReadStrategy::Unconditional;
         let mut count = 0;
         while count < MAX_MISMATCHES {
             let is_conditional = has_condition && count < MAX_FAILED_CONDITIONS;
@@ -126,7 +126,7 @@ impl Read<'_> {
             match answer.fit(meta, &range, is_conditional) {
                 VersionMatch::Good(window) => {
                     if !is_conditional && by_range {
-                        hints.fall_back(key, Strategy::Unconditional);
+                        hints.fall_back(key, ReadStrategy::Unconditional);
                     }
                     return Ok(FoundPart {
                         answer,
@@ -189,7 +189,7 @@ impl Read<'_> {
         }
         let redirect = hints.redirect(key, meta.version);
         let redirect = redirect.filter(|_| self.request.role == Role::Extra);
-        let is_conditional = hints.strategy(key) != Strategy::Unconditional;
+        let is_conditional = hints.strategy(key) != ReadStrategy::Unconditional;
         let mut asked = range_header(&range);
         if is_conditional {
             asked.extend(unchanged_headers(&meta.validators));
@@ -261,7 +261,7 @@ impl Read<'_> {
     /// Handles a source that serves several versions at once: later reads use a single response.
     fn contradicted(&self, meta: &Meta) -> SourceFailure {
         let (hints, key) = self.hints();
-        hints.fall_back(key, Strategy::Once);
+        hints.fall_back(key, ReadStrategy::Once);
         if hints.has_seen(key, meta.version) {
             return SourceFailure::Changed;
         }

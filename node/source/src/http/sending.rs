@@ -14,7 +14,7 @@ use crate::control::{Reply, Responder, is_refusal};
 use crate::held::Held;
 use crate::is_web;
 use crate::redact::host_of;
-use crate::request::send::{FinalResponse, Hop, RequestTarget, send};
+use crate::request::send::{FinalResponse, RedirectHop, RequestTarget, send};
 use crate::response::failure::named_pause;
 
 /// The pauses before a request is repeated. Amazon's SDKs also make up to five attempts.
@@ -200,7 +200,7 @@ impl RequestContext<'_> {
         for (status, headers) in redirects {
             chain.follow(status, &headers).ok().filter(|it| *it)?;
             let to = chain.url().clone();
-            hops.push(Hop { headers, to });
+            hops.push(RedirectHop { headers, to });
         }
         let last = FinalResponse {
             response,

@@ -5,19 +5,19 @@ use std::ops::Range;
 use dfnode_http::drain;
 use dfnode_tracker::Meta;
 
-use super::{ParsedResponse, Read};
+use super::{HttpRead, ParsedResponse};
 use crate::held::Held;
-use crate::parent::protocol::Reason;
+use crate::parent::protocol::FallbackReason;
 use crate::parent::{Parents, WantedVersion};
-use crate::request::hints::Strategy;
+use crate::request::hints::ReadStrategy;
 use crate::response::body::ReadError;
 
-impl Read<'_> {
+impl HttpRead<'_> {
     /// The parents, if this read should ask them.
     pub(super) fn parents(&self) -> Option<&Parents> {
         let (parents, (hints, key)) = (self.parents?, self.hints());
-        if hints.strategy(key) >= Strategy::Whole {
-            parents.count(Reason::UnfitResponse);
+        if hints.strategy(key) >= ReadStrategy::Whole {
+            parents.count(FallbackReason::UnfitResponse);
             return None;
         }
         parents
@@ -36,7 +36,7 @@ impl Read<'_> {
         let meta = Meta::of(&answer.head, [0; 32]);
         let meta = meta.filter(|meta| self.is_fit(meta) && !answer.varies);
         let (Some(meta), Held::Part { last, total, .. }) = (meta, answer.held) else {
-            parents.count(Reason::UnfitResponse);
+            parents.count(FallbackReason::UnfitResponse);
             drain(answer.response).await;
             return Ok(None);
         };
@@ -55,12 +55,12 @@ impl Read<'_> {
             return self.part(meta, range).await;
         };
         if !self.is_fit(meta) {
-            parents.count(Reason::UnfitResponse);
+            parents.count(FallbackReason::UnfitResponse);
             return self.part(meta, range).await;
         }
         let found = self.find_part(meta, range.start..range.start + 1).await?;
         if found.answer.varies {
-            parents.avoid(&self.context.request.url, Reason::UnfitResponse);
+            parents.avoid(&self.context.request.url, FallbackReason::UnfitResponse);
             drain(found.answer.response).await;
             return self.part(meta, range).await;
         }

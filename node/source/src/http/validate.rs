@@ -8,15 +8,15 @@ use dfnode_tracker::{Meta, SourceFailure};
 use hyper::Method;
 use hyper::header::HeaderMap;
 
-use super::{ParsedResponse, Read, range_header};
+use super::{HttpRead, ParsedResponse, range_header};
 use crate::events::{Confirmed, SourceEvent};
 use crate::held::Held;
-use crate::request::hints::Strategy;
+use crate::request::hints::ReadStrategy;
 use crate::response::body::ReadError;
 use crate::response::failure::transient;
 use crate::response::version_match::is_proven_same;
 
-impl Read<'_> {
+impl HttpRead<'_> {
     /// Checks whether a version is still current, requesting one byte if the source supports ranges.
     pub(super) async fn validate(&self, meta: &Meta) -> Result<u64, ReadError> {
         let (hints, key) = self.hints();
@@ -29,7 +29,7 @@ impl Read<'_> {
             }
         }
         let mut answer = None;
-        if hints.strategy(key) < Strategy::Whole {
+        if hints.strategy(key) < ReadStrategy::Whole {
             answer = Some(self.context.get(None, &range_header(&(0..1))).await?);
         }
         let answer = match answer {

@@ -43,7 +43,7 @@ pub struct Grant {
 
 /// The files whose recent grant extends to the one that is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Extension<'a> {
+pub enum ExtendedGrant<'a> {
     /// None: the hub is asked.
     Never,
     /// Those of the same revision, if the hub calls the repository ungated.
@@ -54,7 +54,7 @@ pub enum Extension<'a> {
 
 /// What a hub has said of a repository's gate.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Gate {
+pub(super) struct GatedStatus {
     pub(super) is_absent: bool,
     pub(super) asked: Instant,
 }
@@ -69,7 +69,7 @@ pub(super) struct Answers {
     /// It is locked while a grant is sought that may extend, so that other files wait for the outcome.
     turn: tokio::sync::Mutex<()>,
     /// By revision, because an owner adds a gate before the files that need it.
-    gates: ExpiringMap<String, Gate>,
+    gates: ExpiringMap<String, GatedStatus>,
     /// By revision and folder.
     extending: ExpiringMap<(String, String), Grant>,
     refusals: Mutex<Refusals>,
@@ -148,7 +148,7 @@ impl Answers {
         refusals.is_full() || refusals.files.contains(&path_key(place))
     }
 
-    pub(super) fn keep_gate(&self, revision: &str, gate: Gate) {
+    pub(super) fn keep_gate(&self, revision: &str, gate: GatedStatus) {
         self.gates.insert(revision.to_owned(), gate);
     }
 
@@ -173,7 +173,7 @@ impl Answers {
         let asked = Instant::now();
         let asking = timeout(GATE_TIMEOUT, hugging_face::is_ungated(requester, place));
         let is_absent = place.hub == Hub::HuggingFace && asking.await == Ok(Ok(true));
-        self.keep_gate(&place.revision, Gate { is_absent, asked });
+        self.keep_gate(&place.revision, GatedStatus { is_absent, asked });
         is_absent.then_some(asked)
     }
 
@@ -183,15 +183,15 @@ impl Answers {
         requester: &Requester<'_>,
         place: &HubPath,
         listed: Option<File>,
-        extension: Extension<'_>,
+        extension: ExtendedGrant<'_>,
         asking: impl Future<Output = Result<File, SourceFailure>>,
     ) -> Result<Grant, SourceFailure> {
-        let may_extend = extension != Extension::Never && !self.may_be_refused(place);
+        let may_extend = extension != ExtendedGrant::Never && !self.may_be_refused(place);
         let Some(mut file) = listed.filter(|_| may_extend) else {
             return self.ask(place, asking).await;
         };
         let turn = self.turn.lock().await;
-        let (folder, allowed) = if let Extension::InFolder(folder) = extension {
+        let (folder, allowed) = if let ExtendedGrant::InFolder(folder) = extension {
             (folder, Some(Instant::now()))
         } else {
             ("", self.ungated_at(requester, place).await)

@@ -11,7 +11,7 @@ use url::Url;
 
 use super::expected::SHA1_DIGITS;
 use super::file::{File, entry, is_hash};
-use super::grants::Gate;
+use super::grants::GatedStatus;
 use super::{DigestKind, FileHasher, HubPath, MAX_GIT_BYTES};
 use crate::backends::url_parts::{encode, encode_path, with_query};
 use crate::listing::{Page, bounded};
@@ -40,11 +40,11 @@ pub(super) struct Item {
     path: String,
     size: Option<u64>,
     oid: Option<String>,
-    lfs: Option<Large>,
+    lfs: Option<LfsInfo>,
 }
 
 #[derive(Deserialize)]
-struct Large {
+struct LfsInfo {
     oid: String,
 }
 
@@ -238,7 +238,7 @@ pub(super) async fn list(
             let is_absent = gated == false;
             let answers = requester.grants.of(requester.request, folder);
             if is_hash(&sha) {
-                answers.keep_gate(&sha, Gate { is_absent, asked });
+                answers.keep_gate(&sha, GatedStatus { is_absent, asked });
             }
             (sha, FIRST_QUERY)
         }

@@ -28,7 +28,7 @@ pub use self::expected::{
 };
 pub use self::file::{File, is_hash};
 pub(crate) use self::grants::Grants;
-pub use self::grants::{Extension, Grant};
+pub use self::grants::{ExtendedGrant, Grant};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
 pub(crate) use self::listings::Listings;
@@ -45,27 +45,27 @@ use crate::{ContentName, ReadRequest, Source};
 
 /// What a caller needs to know of a file.
 #[derive(Debug, Clone, Copy)]
-pub struct Question {
+pub struct FileQuery {
     /// How old the listing of a branch may be, if it is to name the digest.
     pub max_age: Duration,
     /// Whether the length and the kind of digest are worth further requests.
     pub wants_details: bool,
 }
 
-impl Question {
+impl FileQuery {
     /// A caller that takes nothing old is authorized for each file.
-    pub const fn extension(self) -> Extension<'static> {
+    pub const fn extension(self) -> ExtendedGrant<'static> {
         if self.max_age.is_zero() {
-            Extension::Never
+            ExtendedGrant::Never
         } else {
-            Extension::IfUngated
+            ExtendedGrant::IfUngated
         }
     }
 }
 
 /// How to read a file that the hub has just authorized.
 #[derive(Debug, Clone)]
-pub struct Pinned {
+pub struct PinnedRequest {
     /// The URL to read.
     pub url: Url,
     /// The content, if the hub names its SHA-256.
@@ -132,8 +132,8 @@ impl Source {
         &self,
         request: &ReadRequest,
         place: &HubPath,
-        question: Question,
-        extension: Extension<'_>,
+        question: FileQuery,
+        extension: ExtendedGrant<'_>,
     ) -> Result<Grant, SourceFailure> {
         let requester = &self.requester(request)?;
         if place.path.is_empty() || place.path.ends_with('/') {
@@ -165,7 +165,7 @@ impl Source {
         &self,
         request: &ReadRequest,
         place: &HubPath,
-        question: Question,
+        question: FileQuery,
     ) -> Result<File, SourceFailure> {
         let authorizing = self.authorize(request, place, question, question.extension());
         Ok(authorizing.await?.file)
@@ -293,10 +293,10 @@ impl HubPath {
     ///
     /// # Errors
     /// As [`Self::url`].
-    pub fn pin(&self, file: &File, cacert: Option<&[u8]>) -> Result<Pinned, String> {
+    pub fn pin(&self, file: &File, cacert: Option<&[u8]>) -> Result<PinnedRequest, String> {
         let place = self.at(&file.revision, &self.path);
         let Some(digest) = &file.digest else {
-            return Ok(Pinned {
+            return Ok(PinnedRequest {
                 url: place.url()?,
                 content: None,
                 version: None,
@@ -314,7 +314,7 @@ impl HubPath {
             let authority = format!("{}/{}{roots}", place.endpoint, place.name());
             ContentName { digest, authority }
         });
-        Ok(Pinned {
+        Ok(PinnedRequest {
             url: place.pinned(digest)?,
             version: content.is_none().then(|| version_of_tag(digest)),
             digest: sha256.filter(|_| content.is_none()),

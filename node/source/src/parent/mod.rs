@@ -31,7 +31,7 @@ use url::Url;
 
 use self::config::read_authorization;
 pub use self::config::{ParentConfig, ParentUrl};
-use self::protocol::Reason;
+use self::protocol::FallbackReason;
 pub(crate) use self::transfer::WantedVersion;
 use crate::Redacted;
 use crate::client::Client;
@@ -60,7 +60,7 @@ pub struct Parents {
     me: PeerId,
     metrics: Metrics,
     /// The refused files by the hash of their URL.
-    refusals: Mutex<BTreeMap<[u8; 32], (Reason, Instant)>>,
+    refusals: Mutex<BTreeMap<[u8; 32], (FallbackReason, Instant)>>,
 }
 
 #[derive(Debug)]
@@ -73,7 +73,7 @@ struct Parent {
 /// Why a parent does not deliver.
 #[derive(Debug, Clone)]
 struct Failure {
-    reason: Reason,
+    reason: FallbackReason,
     /// The rest of a sentence whose subject is the parent.
     what: String,
 }
@@ -134,18 +134,18 @@ impl Parents {
     }
 
     /// The reason of the first parent, if none works.
-    fn why_all_fail(&self) -> Option<Reason> {
+    fn why_all_fail(&self) -> Option<FallbackReason> {
         let failures: Option<Vec<_>> = self.nodes.iter().map(Parent::failure).collect();
         Some(failures?.first()?.reason)
     }
 
     /// Counts a read that goes to the source.
-    pub(crate) fn count(&self, reason: Reason) {
+    pub(crate) fn count(&self, reason: FallbackReason) {
         self.metrics.add(BYPASSES, &[("reason", reason.name())], 1);
     }
 
     /// Counts a read that goes to the source, and sends further reads of `url` there for a while.
-    pub(crate) fn avoid(&self, url: &Url, reason: Reason) {
+    pub(crate) fn avoid(&self, url: &Url, reason: FallbackReason) {
         info!(url = %Redacted(url), reason = reason.name(), "the parent does not supply this file; reading the source");
         self.count(reason);
         let mut refusals = self.refusals.lock();
@@ -179,9 +179,9 @@ impl Parent {
 
     fn warning(&self) -> Option<Warning> {
         let Failure { reason, what } = self.failure()?;
-        let remedy = if reason == Reason::Token {
+        let remedy = if reason == FallbackReason::Token {
             "put a token of `dfnode access grant NAME --role viewer` from its cluster into --parent-token-file"
-        } else if reason == Reason::OwnCluster {
+        } else if reason == FallbackReason::OwnCluster {
             "name nodes of another cluster with --parent"
         } else {
             "check that it runs, that its --status address is reachable, and that --cacert has its certificate"

@@ -1,7 +1,7 @@
 //! The requests of a child and the responses of its parent.
 //!
 //! A child sends `GET ROUTE?node=ID&url=URL[&digest=DIGEST]` with its token and a range. The parent responds with 206 and
-//! its version as the `ETag`, or with a [`Reason`] in the header [`REFUSAL`]. Without `url` it responds with 204.
+//! its version as the `ETag`, or with a [`FallbackReason`] in the header [`REFUSAL`]. Without `url` it responds with 204.
 
 use dfnode_tracker::VersionId;
 use hyper::header::HeaderName;
@@ -13,7 +13,7 @@ pub const REFUSAL: HeaderName = HeaderName::from_static("dfnode-refusal");
 
 /// Why a read goes to the source instead of a parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub enum FallbackReason {
     /// The request depends on more than its URL, or its URL must stay in the cluster.
     UnfitRequest,
     /// The source's response names no version whose ranges are the same for all callers.
@@ -36,7 +36,7 @@ pub enum Reason {
     Version,
 }
 
-impl Reason {
+impl FallbackReason {
     /// The name in metrics and in [`REFUSAL`].
     pub const fn name(self) -> &'static str {
         match self {

@@ -11,7 +11,7 @@ use hyper::{Method, StatusCode};
 use tokio::time::{Instant, timeout};
 use url::Url;
 
-use super::protocol::{REFUSAL, ROUTE, Reason, etag_of};
+use super::protocol::{FallbackReason, REFUSAL, ROUTE, etag_of};
 use super::{Failure, Parent, Parents};
 use crate::held::{Held, held};
 use crate::http::range_header;
@@ -43,12 +43,12 @@ pub(crate) struct WantedVersion<'a> {
 }
 
 /// Why a transfer ended early.
-enum Stop {
+enum TransferError {
     Parent(Failure),
     Read(ReadError),
 }
 
-impl From<Failure> for Stop {
+impl From<Failure> for TransferError {
     fn from(failure: Failure) -> Self {
         Self::Parent(failure)
     }
@@ -67,8 +67,8 @@ impl Parents {
             let transfer = self.transfer(parent, wanted, range, sink, &mut waits_since);
             let failure = match transfer.await {
                 Ok(()) => return Ok(()),
-                Err(Stop::Read(error)) => return Err(error),
-                Err(Stop::Parent(failure)) => failure,
+                Err(TransferError::Read(error)) => return Err(error),
+                Err(TransferError::Parent(failure)) => failure,
             };
             if !failure.reason.is_about_the_parent() {
                 self.avoid(wanted.url, failure.reason);
@@ -80,7 +80,7 @@ impl Parents {
                 break;
             }
         }
-        self.count(self.why_all_fail().unwrap_or(Reason::Away));
+        self.count(self.why_all_fail().unwrap_or(FallbackReason::Away));
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Parents {
         range: &mut Range<u64>,
         sink: &Sink,
         waits_since: &mut Instant,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), TransferError> {
         let mut response = self.open(parent, wanted, range).await?;
         let mut opened_at = range.start;
         while !range.is_empty() {
@@ -103,7 +103,7 @@ impl Parents {
                     if let Some(count) = wanted.count {
                         count.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                     }
-                    sink.deliver(bytes).await.map_err(Stop::Read)?;
+                    sink.deliver(bytes).await.map_err(TransferError::Read)?;
                     // Until the receiver has room, the next chunk stays in the socket.
                     drop(sink.events.reserve().await);
                     *waits_since = Instant::now();
@@ -113,7 +113,7 @@ impl Parents {
                     return Err(away("broke off a response").into());
                 }
                 Err(_) if waits_since.elapsed() >= MAX_SILENCE => {
-                    return Err(refusal(Reason::Unavailable).into());
+                    return Err(refusal(FallbackReason::Unavailable).into());
                 }
                 Ok(_) | Err(_) => {}
             }
@@ -153,7 +153,7 @@ impl Parents {
             // The parent may have cached the previous version.
             headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         }
-        Err(refusal(Reason::Version))
+        Err(refusal(FallbackReason::Version))
     }
 
     /// Checks that a parent responds and accepts this node.
@@ -184,11 +184,11 @@ impl Parents {
             .map_err(|_| away(format!("did not respond within {seconds} s")))?
             .map_err(|failure| away(format!("cannot be reached ({failure})")))?;
         if let Some(name) = response.headers().get(REFUSAL) {
-            return Err(refusal(Reason::of_refusal(name.as_bytes())));
+            return Err(refusal(FallbackReason::of_refusal(name.as_bytes())));
         }
         match response.status() {
             StatusCode::NO_CONTENT | StatusCode::PARTIAL_CONTENT => Ok(response),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(refusal(Reason::Token)),
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(refusal(FallbackReason::Token)),
             StatusCode::NOT_FOUND => Err(away("is not a dfnode, or is too old to be a parent")),
             status => Err(away(format!("responds with status {}", status.as_u16()))),
         }
@@ -197,15 +197,15 @@ impl Parents {
 
 fn away(what: impl Into<String>) -> Failure {
     Failure {
-        reason: Reason::Away,
+        reason: FallbackReason::Away,
         what: what.into(),
     }
 }
 
-fn refusal(reason: Reason) -> Failure {
-    let what = if reason == Reason::Token {
+fn refusal(reason: FallbackReason) -> Failure {
+    let what = if reason == FallbackReason::Token {
         "refuses this node's token"
-    } else if reason == Reason::OwnCluster {
+    } else if reason == FallbackReason::OwnCluster {
         "is a member of this cluster"
     } else {
         "refuses the file"

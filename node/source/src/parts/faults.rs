@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::limits::bytes_in;
 use super::part::{HedgedRequest, Part, Request};
 use super::role::Role;
-use super::{DRAIN_TIME, Plan};
+use super::{DRAIN_TIME, ParallelRead};
 use crate::redact::host_of;
 use crate::response::body::Sink;
 use crate::response::failure::{silent, transient};
@@ -47,7 +47,7 @@ impl PartEndpoint {
     }
 }
 
-impl Plan<'_> {
+impl ParallelRead<'_> {
     /// The role of a further request. It is `None` while one request finds the target for all.
     pub(super) fn extra_role(&self) -> Option<Role> {
         if self.target.found.is_some() {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use dfnode_base::limits::Limiter;
 use dfnode_tracker::Extent;
 
-use super::Plan;
-use crate::control::{Allowance, MAX_WEB_CONNECTIONS, Width};
+use super::ParallelRead;
+use crate::control::{MAX_WEB_CONNECTIONS, ReadAllowance, TargetConcurrency};
 use crate::is_web;
 use crate::pack::is_in_store;
 
@@ -52,7 +52,7 @@ pub(super) fn bytes_in(rate: u64, time: Duration) -> u64 {
 
 /// What a read may request at the moment.
 pub(super) struct ReadLimits {
-    pub(super) width: Width,
+    pub(super) width: TargetConcurrency,
     /// The rate of one response, or zero.
     pub(super) rate: u64,
     /// The memory for all parts.
@@ -70,19 +70,22 @@ pub(super) struct ReadLimits {
 
 impl ReadLimits {
     pub(super) const fn is_wide(&self) -> bool {
-        matches!(self.width, Width::Growing(_) | Width::Settled(_))
+        matches!(
+            self.width,
+            TargetConcurrency::Growing(_) | TargetConcurrency::Settled(_)
+        )
     }
 
     pub(super) const fn requests(&self) -> usize {
         match self.width {
-            Width::Unmeasured | Width::One => 1,
-            Width::Trial => 2,
-            Width::Growing(count) | Width::Settled(count) => count,
+            TargetConcurrency::Unmeasured | TargetConcurrency::One => 1,
+            TargetConcurrency::Trial => 2,
+            TargetConcurrency::Growing(count) | TargetConcurrency::Settled(count) => count,
         }
     }
 }
 
-impl Plan<'_> {
+impl ParallelRead<'_> {
     /// Whether a rate limit is delaying bytes.
     pub(super) fn is_limited(&self) -> bool {
         self.request.what.limits.iter().any(Limiter::is_exhausted)
@@ -96,7 +99,7 @@ impl Plan<'_> {
             || !is_in_store(url) && self.request.read_ahead_limit().is_none()
     }
 
-    fn is_store(&self, advice: &Allowance) -> bool {
+    fn is_store(&self, advice: &ReadAllowance) -> bool {
         advice.is_store || !is_web(&self.request.what.url)
     }
 
@@ -110,14 +113,21 @@ impl Plan<'_> {
         let rest = self.range.end - self.delivered;
         let room = advice.room.min(self.useful_room(&advice));
         let is_held_back = self.is_limited() || self.load.is_behind;
-        let is_untried = matches!(advice.width, Width::Unmeasured | Width::Trial);
+        let is_untried = matches!(
+            advice.width,
+            TargetConcurrency::Unmeasured | TargetConcurrency::Trial
+        );
         let is_narrow = self.target.is_narrow
             || (1..MIN_RATE).contains(&advice.single_rate) && !self.has_widened
             || room < 2 * SHORT_PART_BYTES
             || is_held_back && !self.has_widened
             || is_untried && (self.is_short() || self.short_requests >= MAX_TRIAL_REQUESTS);
         let mut shape = ReadLimits {
-            width: if is_narrow { Width::One } else { advice.width },
+            width: if is_narrow {
+                TargetConcurrency::One
+            } else {
+                advice.width
+            },
             rate: advice.single_rate,
             room,
             limit: self
@@ -146,7 +156,7 @@ impl Plan<'_> {
     }
 
     /// The memory beyond which the read would get no faster.
-    fn useful_room(&self, advice: &Allowance) -> u64 {
+    fn useful_room(&self, advice: &ReadAllowance) -> u64 {
         if !self.is_store(advice) {
             // Long parts need a long window.
             return bytes_in(self.load.rate, LONG_TIME).max(2 * LEAST_WINDOW_BYTES);
@@ -160,7 +170,7 @@ impl Plan<'_> {
         useful.min(for_receiver).max(LEAST_WINDOW_BYTES)
     }
 
-    fn part_bytes(&self, shape: &ReadLimits, advice: &Allowance) -> u64 {
+    fn part_bytes(&self, shape: &ReadLimits, advice: &ReadAllowance) -> u64 {
         let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
         let for_latency = within(advice.latency * PART_LATENCIES);
         if shape.is_wide() && !shape.is_store {
@@ -169,11 +179,13 @@ impl Plan<'_> {
         let least = within(PART_TIME).min(SHORT_PART_BYTES).max(for_latency / 4);
         let usual = within(PART_TIME).min(USUAL_PART_BYTES).max(for_latency);
         let wanted = match shape.width {
-            Width::Unmeasured | Width::Trial | Width::One => within(PART_TIME / 2).max(for_latency),
-            Width::Settled(_) if self.keeps_rest_open() => {
+            TargetConcurrency::Unmeasured | TargetConcurrency::Trial | TargetConcurrency::One => {
+                within(PART_TIME / 2).max(for_latency)
+            }
+            TargetConcurrency::Settled(_) if self.keeps_rest_open() => {
                 usual.max(within(LONG_TIME).min(BYTES_PER_CUT / requests))
             }
-            Width::Growing(_) | Width::Settled(_) => usual,
+            TargetConcurrency::Growing(_) | TargetConcurrency::Settled(_) => usual,
         };
         let fitting = wanted.min(shape.window / requests).max(least);
         fitting.min(shape.room / 4).max(SHORT_PART_BYTES / 8)
@@ -184,7 +196,7 @@ impl Plan<'_> {
         let (within, requests) = (|time| bytes_in(shape.rate, time), shape.requests() as u64);
         let reached = self.delivered + self.bytes_up_to(|it| it.received);
         let missing = self.range.end.saturating_sub(reached);
-        let wanted = if matches!(shape.width, Width::Growing(_)) {
+        let wanted = if matches!(shape.width, TargetConcurrency::Growing(_)) {
             // This leaves shares for the connections that may follow.
             (missing / MAX_WEB_CONNECTIONS as u64).min(within(2 * PART_TIME))
         } else {

@@ -38,7 +38,7 @@ use tokio::time::{Instant, sleep};
 use self::faults::PartEndpoint;
 use self::part::{BufferedEvent, Part, PartEvent};
 pub(crate) use self::role::Role;
-use super::control::{Gate, ReadShare, Resources, Server};
+use super::control::{Gate, ReadResources, ReadShare, Server};
 use super::events::SourceEvent;
 use super::request::{MAX_SHARED_BYTES, PROBE_BYTES};
 use super::{ReadRequest, Source, SourceRead, is_web};
@@ -90,12 +90,12 @@ pub(crate) async fn read(
     };
     let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let connections = usize::try_from(descriptors / DESCRIPTOR_DIVISOR).unwrap_or(usize::MAX);
-    let resources = Resources {
+    let resources = ReadResources {
         memory_bytes: read_ahead_bytes(),
         connections: connections.min(MAX_CONNECTIONS),
     };
     let share = ReadShare::take(gate, resources);
-    let mut plan = Plan::new(&ask, request, range, share);
+    let mut plan = ParallelRead::new(&ask, request, range, share);
     plan.continues_probe = source.http.has_open_response(request);
     plan.run(sink).await
 }
@@ -104,7 +104,7 @@ pub(crate) async fn read(
 type RangeRequester<'a> = &'a (dyn Fn(Range<u64>, Role) -> SourceRead + Sync);
 
 /// A read in parts.
-struct Plan<'a> {
+struct ParallelRead<'a> {
     ask: RangeRequester<'a>,
     request: &'a ReadRequest,
     /// Whether the request has anything that may expire.
@@ -128,13 +128,13 @@ struct Plan<'a> {
     /// The offset from which a long response may be cut for a trial.
     next_trial: u64,
     has_widened: bool,
-    load: Load,
+    load: ReceiverLoad,
     /// The start of the last silence that the receiver was told of.
     reported_stall: Option<Instant>,
 }
 
 /// Measures whether the receiver is slower than the source.
-struct Load {
+struct ReceiverLoad {
     since: Instant,
     blocked: Duration,
     is_behind: bool,
@@ -145,7 +145,7 @@ struct Load {
     rate: u64,
 }
 
-impl Load {
+impl ReceiverLoad {
     const PERIOD: Duration = Duration::from_millis(200);
     /// A shorter wait shows no rate.
     const MIN_BLOCKED: Duration = Duration::from_millis(5);
@@ -174,7 +174,7 @@ impl Load {
     }
 }
 
-impl<'a> Plan<'a> {
+impl<'a> ParallelRead<'a> {
     fn new(
         ask: RangeRequester<'a>,
         request: &'a ReadRequest,
@@ -198,7 +198,7 @@ impl<'a> Plan<'a> {
             short_requests: 0,
             next_trial: range.start,
             has_widened: false,
-            load: Load {
+            load: ReceiverLoad {
                 since: now,
                 blocked: Duration::ZERO,
                 is_behind: false,

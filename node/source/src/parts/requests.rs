@@ -3,13 +3,13 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::Plan;
+use super::ParallelRead;
 use super::limits::{
     BYTES_PER_CUT, LONG_TIME, ReadLimits, SHORT_PART_BYTES, USUAL_PART_BYTES, bytes_in,
 };
 use super::part::{Part, Request};
 use super::role::Role;
-use crate::control::Width;
+use crate::control::TargetConcurrency;
 use crate::is_web;
 use crate::request::MAX_SHARED_BYTES;
 
@@ -28,13 +28,13 @@ fn is_worth_a_trial(shape: &ReadLimits, missing: u64) -> bool {
     missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
 }
 
-impl Plan<'_> {
+impl ParallelRead<'_> {
     /// Makes the requests that are due.
     pub(super) fn request_more(&mut self) {
         let shape = self.shape();
         if shape.is_wide() {
             self.short_requests = 0;
-        } else if shape.width == Width::One {
+        } else if shape.width == TargetConcurrency::One {
             self.next_trial = self.next_trial.max(self.delivered + BYTES_PER_CUT);
         }
         if self.parts.is_empty() {
@@ -82,17 +82,20 @@ impl Plan<'_> {
         let is_untried = !shape.is_store && !shape.is_wide() && shape.rate > 0;
         let takes_all = self.is_rest_due(shape)
             || shape.is_cold
-            || is_web && shape.width == Width::One
+            || is_web && shape.width == TargetConcurrency::One
             || is_untried && !is_worth_a_trial(shape, self.range.end - from);
         let mut bytes = match shape.width {
             _ if takes_all => self.range.end - from,
-            Width::One => bytes_in(shape.rate, LONG_TIME)
+            TargetConcurrency::One => bytes_in(shape.rate, LONG_TIME)
                 .max(self.trial_distance())
                 .max(MAX_SHARED_BYTES),
-            Width::Unmeasured | Width::Trial if shape.rate == 0 => USUAL_PART_BYTES,
-            Width::Unmeasured | Width::Trial | Width::Growing(_) | Width::Settled(_) => {
-                shape.part_bytes
+            TargetConcurrency::Unmeasured | TargetConcurrency::Trial if shape.rate == 0 => {
+                USUAL_PART_BYTES
             }
+            TargetConcurrency::Unmeasured
+            | TargetConcurrency::Trial
+            | TargetConcurrency::Growing(_)
+            | TargetConcurrency::Settled(_) => shape.part_bytes,
         };
         if !shape.is_wide() && self.is_short() || self.range.end - from < bytes + bytes / 2 {
             bytes = self.range.end - from;
@@ -110,7 +113,7 @@ impl Plan<'_> {
                 allowed => allowed.min(MAX_SHARED_BYTES),
             });
         }
-        let is_long = !is_shared && (takes_all || shape.width == Width::One);
+        let is_long = !is_shared && (takes_all || shape.width == TargetConcurrency::One);
         self.push(from..from + bytes, from, Role::Needed, is_long);
     }
 
@@ -139,7 +142,8 @@ impl Plan<'_> {
         if !shape.is_store {
             half = half.min((BYTES_PER_CUT / 4).div_ceil(bytes));
         }
-        let is_trial = shape.width == Width::Trial && self.parts.len() == 1 && last.is_open();
+        let is_trial =
+            shape.width == TargetConcurrency::Trial && self.parts.len() == 1 && last.is_open();
         let near = if shape.is_wide() {
             shape.window
         } else {
@@ -185,7 +189,7 @@ impl Plan<'_> {
             shape.is_wide() || self.is_trial_due(shape, missing)
         } else {
             // A burst has made the rate seem higher.
-            shape.width != Width::One
+            shape.width != TargetConcurrency::One
                 && missing > bytes_in(shape.rate, LONG_TIME).max(MAX_SHARED_BYTES)
         };
         let is_cut_usual = is_web(&self.request.what.url) || self.keeps_rest_open();

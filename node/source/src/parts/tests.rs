@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use tokio::time::{sleep_until, timeout};
 
 use super::*;
-use crate::control::{Flow, Reply, Responder, Servers, Urgency};
+use crate::control::{Reply, Responder, ResponseMeter, ServerControllers, Urgency};
 use crate::http::NO_PLACE;
 use crate::response::failure::of_status;
 use crate::{ContentName, HeadAt, Patience, SourceRequest};
@@ -111,7 +111,7 @@ fn time_for(bytes: u64, rate: u64) -> Duration {
     Duration::from_nanos(bytes * 1_000_000_000 / rate)
 }
 
-fn sink(events: mpsc::Sender<SourceEvent>, flow: Option<Flow>) -> Sink {
+fn sink(events: mpsc::Sender<SourceEvent>, flow: Option<ResponseMeter>) -> Sink {
     Sink {
         events,
         stalls: None,
@@ -211,7 +211,7 @@ impl Scene {
         Ok(())
     }
 
-    async fn read_file(self, servers: &Servers, counts: &Arc<Counts>) {
+    async fn read_file(self, servers: &ServerControllers, counts: &Arc<Counts>) {
         let request = ReadRequest::from(SourceRequest {
             url: self.url.parse().unwrap(),
             headers: Vec::new(),
@@ -247,7 +247,7 @@ impl Scene {
                 (asked, Open(Arc::clone(&counts), range.clone()))
             };
             let (sender, events) = mpsc::channel(1);
-            let sink = sink(sender, Some(Flow::new(Arc::clone(&server))));
+            let sink = sink(sender, Some(ResponseMeter::new(Arc::clone(&server))));
             let mut request = request.clone();
             request.role = role;
             let task = tokio::spawn(self.respond(gate(request.urgency()), arrive, sink));
@@ -258,11 +258,11 @@ impl Scene {
                 task: task.abort_handle(),
             }
         };
-        let resources = Resources {
+        let resources = ReadResources {
             memory_bytes: self.memory,
             connections: MAX_CONNECTIONS,
         };
-        let plan = Plan::new(
+        let plan = ParallelRead::new(
             &ask,
             &request,
             0..self.bytes,
@@ -298,7 +298,7 @@ impl Scene {
     #[expect(clippy::print_stdout, reason = "`--nocapture` shows the figures")]
     async fn play(self) -> (u64, Arc<Counts>) {
         let (servers, counts, began) = (
-            Arc::<Servers>::default(),
+            Arc::<ServerControllers>::default(),
             Arc::<Counts>::default(),
             Instant::now(),
         );

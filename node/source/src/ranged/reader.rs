@@ -9,7 +9,7 @@ use std::time::Duration;
 use dfnode_tracker::{Extent, Freshness, SourceFailure, SourceHead, Validators};
 use tokio::time::{Instant, sleep};
 
-use super::{Description, Ranged};
+use super::{FileStat, Ranged};
 use crate::ReadRequest;
 use crate::events::{Confirmed, HeadAt, SourceEvent};
 use crate::response::body::{ReadError, Sink};
@@ -93,7 +93,7 @@ async fn allowed_end(request: &ReadRequest, chunk: Range<u64>) -> u64 {
     }
 }
 
-impl Description {
+impl FileStat {
     fn head(&self, request: &ReadRequest, offset: u64) -> SourceEvent {
         let head = SourceHead {
             length: Some(self.length),

@@ -30,7 +30,7 @@ const MAX_STORE_RANGE_FAILURES: u32 = MAX_FAILURES - 1;
 
 /// How to read a resource, ordered from the cheapest for the server to the most compatible.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Strategy {
+pub(crate) enum ReadStrategy {
     /// Range requests with a precondition.
     #[default]
     Conditional,
@@ -94,7 +94,7 @@ pub(crate) struct Hints(Mutex<BTreeMap<Key, ResourceHint>>);
 #[derive(Debug)]
 struct ResourceHint {
     since: Now,
-    strategy: Strategy,
+    strategy: ReadStrategy,
     range_failures: u32,
     /// The version that this host last received.
     given: Option<VersionId>,
@@ -111,12 +111,12 @@ struct ResourceHint {
 
 impl Hints {
     /// Returns the strategy for reading a resource.
-    pub(crate) fn strategy(&self, key: Key) -> Strategy {
+    pub(crate) fn strategy(&self, key: Key) -> ReadStrategy {
         self.look(key, |known| known.strategy).unwrap_or_default()
     }
 
     /// Falls back to `strategy`, unless a simpler strategy is already in use.
-    pub(crate) fn fall_back(&self, key: Key, strategy: Strategy) {
+    pub(crate) fn fall_back(&self, key: Key, strategy: ReadStrategy) {
         self.change(key, |known| known.strategy = known.strategy.max(strategy));
     }
 
@@ -244,7 +244,7 @@ impl ResourceHint {
     fn new() -> Self {
         Self {
             since: Clock::now(),
-            strategy: Strategy::default(),
+            strategy: ReadStrategy::default(),
             range_failures: 0,
             given: None,
             redirect: None,
@@ -269,22 +269,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hints_expire() {
         let hints = Hints::default();
-        hints.fall_back(KEY, Strategy::Once);
-        hints.fall_back(KEY, Strategy::Unconditional);
-        assert_eq!(hints.strategy(KEY), Strategy::Once);
+        hints.fall_back(KEY, ReadStrategy::Once);
+        hints.fall_back(KEY, ReadStrategy::Unconditional);
+        assert_eq!(hints.strategy(KEY), ReadStrategy::Once);
         tokio::time::advance(HINT_TTL).await;
-        assert_eq!(hints.strategy(KEY), Strategy::Conditional);
+        assert_eq!(hints.strategy(KEY), ReadStrategy::Conditional);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_resources_make_room() {
         let (hints, oldest) = (Hints::default(), Key([255; 32]));
-        hints.fall_back(oldest, Strategy::Whole);
+        hints.fall_back(oldest, ReadStrategy::Whole);
         tokio::time::advance(Duration::from_secs(1)).await;
         for at in 0..MAX_RESOURCES {
             let mut key = [0; 32];
             key[..8].copy_from_slice(&at.to_le_bytes());
-            hints.fall_back(Key(key), Strategy::Whole);
+            hints.fall_back(Key(key), ReadStrategy::Whole);
         }
         let known = hints.0.lock();
         assert_eq!(known.len(), MAX_RESOURCES + 1 - EVICTED_AT_ONCE);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{RedirectChain, RedirectPolicy, Wait, drain};
+use dfnode_http::{OutageTimeout, RedirectChain, RedirectPolicy, drain};
 use dfnode_tracker::SourceFailure;
 use http_body_util::{BodyExt as _, Full};
 use hyper::Method;
@@ -18,7 +18,7 @@ use crate::backends::url_parts::is_web;
 use crate::client::Client;
 use crate::redact::host_of;
 use crate::response::failure::{final_, transient};
-use crate::response::refusal_reasons::Recipient;
+use crate::response::refusal_reasons::ReasonOwner;
 use crate::response::{Response, read_text};
 use crate::sign::Signer;
 
@@ -42,11 +42,11 @@ pub(crate) struct FinalResponse {
     pub(crate) host: String,
     /// The final redirect target, if there was a redirect.
     pub(crate) redirect: Option<RequestTarget>,
-    pub(crate) hops: Vec<Hop>,
+    pub(crate) hops: Vec<RedirectHop>,
 }
 
 /// A redirect that was followed.
-pub(crate) struct Hop {
+pub(crate) struct RedirectHop {
     /// The headers of the redirect itself.
     pub(crate) headers: HeaderMap,
     pub(crate) to: Url,
@@ -61,7 +61,7 @@ pub(crate) async fn send(
     start: &RequestTarget,
     extra: &HeaderMap,
     signer: Signer<'_>,
-    recipient: Recipient<'_>,
+    recipient: ReasonOwner<'_>,
 ) -> Result<FinalResponse, SourceFailure> {
     let RequestTarget {
         url,
@@ -81,7 +81,7 @@ pub(crate) async fn send(
         let mut response = select! {
             biased;
             sent = client.send(method.clone(), chain.url(), &headers, signer) => sent?,
-            _ = client.outage_reason(chain.url(), Wait::PATIENT), if may_serve_stale => {
+            _ = client.outage_reason(chain.url(), OutageTimeout::PATIENT), if may_serve_stale => {
                 return Err(transient(format!("{host} does not answer")));
             }
             () = sleep(patience.answer) => {
@@ -112,7 +112,7 @@ pub(crate) async fn send(
                 hops,
             });
         }
-        hops.push(Hop {
+        hops.push(RedirectHop {
             headers: response.headers().clone(),
             to: chain.url().clone(),
         });
@@ -121,7 +121,7 @@ pub(crate) async fn send(
 }
 
 /// Returns the body of a store's or hub's error, and keeps the reason in it for the caller.
-async fn read_error(recipient: Recipient<'_>, response: &mut Response) -> String {
+async fn read_error(recipient: ReasonOwner<'_>, response: &mut Response) -> String {
     let status = response.status().as_u16();
     let is_error = status >= 400 || status == 301 && !response.headers().contains_key(LOCATION);
     if !is_error || is_web(&recipient.request.what.url) {

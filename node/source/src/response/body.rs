@@ -10,13 +10,13 @@ use tokio::time::timeout;
 
 use super::failure::{final_, of_error, of_unframed_error, silent, transient};
 use super::{Response, next_chunk};
-use crate::control::Flow;
+use crate::control::ResponseMeter;
 use crate::events::{Redirects, SourceEvent};
 use crate::request::timeouts::Patience;
 
 /// The part of a body to deliver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Window {
+pub(crate) struct BodyRange {
     /// Number of leading bytes to discard.
     pub(crate) skip: u64,
     /// Number of bytes to deliver after those; `None` for the rest.
@@ -27,7 +27,7 @@ pub(crate) struct Window {
     pub(crate) can_resume: bool,
 }
 
-impl Window {
+impl BodyRange {
     /// Selects the whole body.
     pub(crate) const fn all(body_bytes: Option<u64>) -> Self {
         Self {
@@ -94,7 +94,7 @@ pub(crate) struct Sink {
     pub(crate) redirects: Redirects,
     pub(crate) limits: Vec<Meter>,
     pub(crate) patience: Patience,
-    pub(crate) flow: Option<Flow>,
+    pub(crate) flow: Option<ResponseMeter>,
 }
 
 impl Sink {
@@ -118,7 +118,7 @@ impl Sink {
     pub(crate) async fn pump(
         &self,
         body: Response,
-        window: Window,
+        window: BodyRange,
         host: &str,
     ) -> Result<u64, ReadError> {
         self.pump_between(body, window, host, None, &mut BodyTail::of(0))
@@ -129,7 +129,7 @@ impl Sink {
     pub(crate) async fn pump_between(
         &self,
         mut body: Response,
-        window: Window,
+        window: BodyRange,
         host: &str,
         before: Option<&BodyTail>,
         after: &mut BodyTail,

@@ -22,7 +22,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 const RECENTLY: Duration = Duration::from_secs(1);
 
 /// A read that reports its stalls, and that a hedged request may replace.
-pub(crate) struct Attempt {
+pub(crate) struct HedgedRead {
     pub(crate) read: SourceRead,
     stalls: mpsc::Receiver<SourceFailure>,
     /// The lock only makes the read `Sync`.
@@ -30,15 +30,15 @@ pub(crate) struct Attempt {
 }
 
 /// A further attempt, until it has bytes or a definite failure. Returns its first event too.
-type HedgedRequest = BoxFuture<'static, (Attempt, Option<SourceEvent>)>;
+type HedgedRequest = BoxFuture<'static, (HedgedRead, Option<SourceEvent>)>;
 
-impl std::fmt::Debug for Attempt {
+impl std::fmt::Debug for HedgedRead {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.read.fmt(f)
     }
 }
 
-impl Attempt {
+impl HedgedRead {
     /// Starts a read. If it brings no byte while the server answers others, it is asked for once more.
     pub(crate) fn start(source: &Source, request: ReadRequest) -> Self {
         // Any other response may be one that the server has to build first.

@@ -34,9 +34,9 @@ const MIN_SECRET_BYTES: usize = 12;
 
 /// The hash of what a text is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Topic(blake3::Hash);
+pub(crate) struct ReasonKey(blake3::Hash);
 
-impl Topic {
+impl ReasonKey {
     /// Why `request` got this status.
     pub(crate) fn failure(request: &ReadRequest, status: u16) -> Self {
         let url = &request.what.url;
@@ -69,7 +69,7 @@ impl Topic {
 
 /// The latest texts, the oldest first.
 #[derive(Default)]
-pub(crate) struct RefusalReasons(Mutex<VecDeque<(Topic, Instant, String)>>);
+pub(crate) struct RefusalReasons(Mutex<VecDeque<(ReasonKey, Instant, String)>>);
 
 impl std::fmt::Debug for RefusalReasons {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -79,7 +79,7 @@ impl std::fmt::Debug for RefusalReasons {
 
 impl RefusalReasons {
     /// Replaces the text about `topic`.
-    fn note(&self, topic: Topic, text: Option<String>) {
+    fn note(&self, topic: ReasonKey, text: Option<String>) {
         let mut all = self.0.lock();
         all.retain(|it| it.0 != topic);
         all.extend(text.map(|text| (topic, Instant::now(), text)));
@@ -88,7 +88,7 @@ impl RefusalReasons {
         }
     }
 
-    pub(crate) fn get(&self, topic: Topic) -> Option<String> {
+    pub(crate) fn get(&self, topic: ReasonKey) -> Option<String> {
         let all = self.0.lock();
         let (_, since, text) = all.iter().find(|it| it.0 == topic)?;
         (since.elapsed() < REASON_TTL).then(|| text.clone())
@@ -97,16 +97,16 @@ impl RefusalReasons {
 
 /// The caller for whom a source's texts are kept.
 #[derive(Clone, Copy)]
-pub(crate) struct Recipient<'a> {
+pub(crate) struct ReasonOwner<'a> {
     pub(crate) request: &'a ReadRequest,
     pub(crate) reasons: &'a RefusalReasons,
 }
 
-impl Recipient<'_> {
+impl ReasonOwner<'_> {
     pub(crate) fn note_error(self, status: u16, headers: &HeaderMap, body: &str) {
         let reason = reason_of(headers, body, &sent_secrets(self.request));
         self.reasons
-            .note(Topic::failure(self.request, status), reason);
+            .note(ReasonKey::failure(self.request, status), reason);
     }
 
     /// Keeps the region that the message of a failure names, if any.
@@ -114,7 +114,7 @@ impl Recipient<'_> {
         let ReadRequest { what, auth, .. } = self.request;
         let topic = auth
             .as_ref()
-            .and_then(|auth| Topic::region(&what.url, auth));
+            .and_then(|auth| ReasonKey::region(&what.url, auth));
         if let Some((topic, region)) = topic.zip(named_region(failure)) {
             self.reasons.note(topic, Some(region.to_owned()));
         }
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_oldest_reason_makes_room() {
         let (reasons, topic) = (RefusalReasons::default(), |it: usize| {
-            Topic(blake3::hash(&it.to_le_bytes()))
+            ReasonKey(blake3::hash(&it.to_le_bytes()))
         });
         for number in 0..=MAX_REASONS {
             reasons.note(topic(number), Some(number.to_string()));

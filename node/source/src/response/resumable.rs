@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use url::Url;
 
 use super::failure::transient;
-use super::hedge::Attempt;
+use super::hedge::HedgedRead;
 use crate::events::{Confirmed, HeadAt, SourceEvent};
 use crate::{ReadRequest, Source};
 
@@ -48,7 +48,7 @@ pub enum ReadStep {
 pub struct ResumableRead {
     source: Source,
     first_request: ReadRequest,
-    response: Option<Attempt>,
+    response: Option<HedgedRead>,
     resume: Resume,
     /// The version that is being read.
     meta: Option<Meta>,
@@ -132,7 +132,7 @@ impl ResumableRead {
         }
     }
 
-    /// See [`Attempt::next`].
+    /// See [`HedgedRead::next`].
     async fn next_event(&mut self) -> Result<Option<SourceEvent>, SourceFailure> {
         if self.response.is_none() {
             if !self.pause.is_zero() {
@@ -140,7 +140,7 @@ impl ResumableRead {
             }
             let rest = self.request_for_rest();
             let request = rest.unwrap_or_else(|| self.first_request.clone());
-            self.response = Some(Attempt::start(&self.source, request));
+            self.response = Some(HedgedRead::start(&self.source, request));
         }
         match &mut self.response {
             Some(attempt) => attempt.next().await,

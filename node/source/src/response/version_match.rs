@@ -6,7 +6,7 @@ use std::ops::Range;
 use dfnode_tracker::{Digest, Meta, SourceHead};
 use hyper::StatusCode;
 
-use super::body::Window;
+use super::body::BodyRange;
 use super::validators::without_weak_tag;
 use crate::held::Held;
 
@@ -14,7 +14,7 @@ use crate::held::Held;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VersionMatch {
     /// The window selects at least one byte of the version, from the start of the range.
-    Good(Window),
+    Good(BodyRange),
     /// The response has another version.
     Other,
     /// The response has no usable bytes, though the source may still have the version.
@@ -52,7 +52,7 @@ pub(crate) fn fit(
         Held::Whole { length: None } if validators_agree(meta, head) != Some(true) => {
             VersionMatch::Useless
         }
-        Held::Whole { length } => VersionMatch::Good(Window {
+        Held::Whole { length } => VersionMatch::Good(BodyRange {
             skip: range.start,
             take: Some(range.end - range.start),
             body_bytes: length,
@@ -61,7 +61,7 @@ pub(crate) fn fit(
         Held::Part { first, last, .. } if first > range.start || last < range.start => {
             VersionMatch::Useless
         }
-        Held::Part { first, last, .. } => VersionMatch::Good(Window {
+        Held::Part { first, last, .. } => VersionMatch::Good(BodyRange {
             skip: range.start - first,
             take: Some((last + 1).min(range.end) - range.start),
             body_bytes: Some(last + 1 - first),

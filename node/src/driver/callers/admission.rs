@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Decision, Destination, Rejection, Unavailable};
+use dfnode_api::access::{CallerId, Decision, NoVersionReason, Rejection, ReroutedTask};
 use dfnode_api::get::{GetError, NO_VALIDATOR, SourcePolicy};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, Need, Ruling, SourceFailure, TaskFailure, TaskId, VersionId};
 use tracing::info;
 
-use super::session::Admission;
+use super::session::AdmittedVersion;
 use super::{Callers, WaitingCaller, earlier_version};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::driver::tasks::Tasks;
 use crate::replica::unconfirmed_for_job;
 
@@ -23,11 +23,11 @@ impl Callers {
     pub(in crate::driver) fn admit(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         task: TaskId,
     ) {
-        let Machines { tracker, access } = machines;
+        let StateMachines { tracker, access } = machines;
         let (mut has_admitted, mut in_doubt) = (false, Vec::new());
         for (caller, waiting) in self.callers_of(task) {
             let before = *waiting.admission.borrow();
@@ -95,7 +95,7 @@ impl Callers {
                     in_doubt.push(caller);
                 }
                 (Ruling::Confirmed | Ruling::Unconfirmed, Some(meta)) => {
-                    let admission = Admission {
+                    let admission = AdmittedVersion {
                         version: meta.version,
                         is_confirmed,
                         age: age_on_arrival(now, tracker, task, waiting)
@@ -159,10 +159,10 @@ impl Callers {
     pub(super) fn end_comparison(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         caller: CallerId,
-        newer: Option<Destination>,
+        newer: Option<ReroutedTask>,
     ) {
         let Some(waiting) = self.waiting.get_mut(&caller) else {
             return;
@@ -181,7 +181,7 @@ impl Callers {
     }
 
     /// Fails the callers whose requests the policy blocks.
-    pub(in crate::driver) fn end_blocked(&self, machines: &mut Machines) {
+    pub(in crate::driver) fn end_blocked(&self, machines: &mut StateMachines) {
         for (caller, waiting) in &self.waiting {
             if let Err(blocked) = self.context.policy.check_fetch(&waiting.request) {
                 let why = Rejection::Failed(blocked.into());
@@ -215,7 +215,7 @@ impl Callers {
     pub(in crate::driver) fn complete_for_admitted(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         task: TaskId,
     ) {
@@ -232,7 +232,7 @@ impl Callers {
     pub(in crate::driver) fn fall_back(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         task: TaskId,
         failure: &TaskFailure,
@@ -284,7 +284,7 @@ fn unavailable(tasks: &Tasks, task: TaskId, error: GetError) -> Rejection {
         .meta(task)
         .filter(|it| !it.public)
         .map(|it| it.version);
-    Rejection::Unavailable(Box::new(Unavailable { error, private }))
+    Rejection::Unavailable(Box::new(NoVersionReason { error, private }))
 }
 
 /// How old the task's confirmation was when the caller came. Content that a digest names does not age.

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::job::DownloadJob;
 use super::report::{Context, Report};
-use super::stream::{Origin, Recipient, Stream, credit_reused};
+use super::stream::{ByteOrigin, Recipient, Stream, credit_reused};
 
 /// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
 pub(super) const RETRIES: RetryPolicy = RetryPolicy::new(
@@ -53,9 +53,9 @@ pub(super) async fn run(
     {
         // The caller may have left.
         Ok(summary) => drop(sender.send(GetEvent::Done(summary))),
-        Err(Stop::Failed(error)) => sender.fail(error),
-        Err(Stop::NeedsCluster) => return Some(CacheRetries::default()),
-        Err(Stop::CacheHasRoom) => {
+        Err(StopReason::Failed(error)) => sender.fail(error),
+        Err(StopReason::NeedsCluster) => return Some(CacheRetries::default()),
+        Err(StopReason::CacheHasRoom) => {
             sender.send(GetEvent::Restarted).ok()?;
             return space.map(|space| space.returns());
         }
@@ -64,7 +64,7 @@ pub(super) async fn run(
 }
 
 /// Why a download from the source ends early.
-enum Stop {
+enum StopReason {
     Failed(GetError),
     /// The cache has free space again.
     CacheHasRoom,
@@ -72,7 +72,7 @@ enum Stop {
     NeedsCluster,
 }
 
-impl From<GetError> for Stop {
+impl From<GetError> for StopReason {
     fn from(error: GetError) -> Self {
         Self::Failed(error)
     }
@@ -109,7 +109,7 @@ async fn serve(
     to: Recipient<'_>,
     is_sparse: bool,
     space: Option<&mut SpaceWatch>,
-) -> Result<GetSummary, Stop> {
+) -> Result<GetSummary, StopReason> {
     let Recipient { request, task, .. } = to;
     if let Some(why) = request.unshared() {
         let url = dfnode_source::Redacted(&request.url);
@@ -140,7 +140,7 @@ async fn serve(
                         && (!dfnode_source::is_web(&request.url)
                             || dfnode_source::is_from_own_url(&stream.meta));
                     let is_public = is_plain && stream.meta.public;
-                    let given = crate::answers::Content {
+                    let given = crate::answers::ContentResponse {
                         version,
                         is_public,
                         was_private: false,
@@ -171,7 +171,7 @@ const fn is_outage(step: Result<&ReadStep, &SourceFailure>) -> bool {
 
 impl Direct<'_> {
     /// Reads the caller's range. Falls back to a plain GET if the source's responses are inconsistent.
-    async fn read_all(&mut self) -> Result<(), Stop> {
+    async fn read_all(&mut self) -> Result<(), StopReason> {
         let mut restarts = 0;
         while let Err(failure) = self.read().await? {
             let is_changed = failure == SourceFailure::Changed;
@@ -227,14 +227,14 @@ impl Direct<'_> {
     }
 
     /// Reads one version, with retries. The outer error ends the download; the inner one is the source's.
-    async fn read(&mut self) -> Result<Result<(), SourceFailure>, Stop> {
+    async fn read(&mut self) -> Result<Result<(), SourceFailure>, StopReason> {
         let mut read = self.new_read();
         let wait = self.to.sender.wait_reason();
         loop {
             let step = read.next().await;
             // A registration searches for holders that the coordinator does not know.
             if self.is_sparse && self.stream.is_none() && is_outage(step.as_ref()) {
-                return Err(Stop::NeedsCluster);
+                return Err(StopReason::NeedsCluster);
             }
             match step {
                 Ok(ReadStep::Head(head)) if self.stream.is_none() => {
@@ -249,11 +249,11 @@ impl Direct<'_> {
                     self.to.count_from_source(received);
                     wait.reset_source();
                     if let Some(stream) = &mut self.stream {
-                        let next = stream.take(at, &wanted, Origin::Source);
+                        let next = stream.take(at, &wanted, ByteOrigin::Source);
                         stream.send(next).await?;
                     }
                     if self.can_come_back().await {
-                        return Err(Stop::CacheHasRoom);
+                        return Err(StopReason::CacheHasRoom);
                     }
                 }
                 Ok(ReadStep::Retrying {
@@ -300,14 +300,14 @@ impl Direct<'_> {
         }
     }
 
-    async fn begin(&mut self, head: &HeadAt, read: &mut ResumableRead) -> Result<(), Stop> {
+    async fn begin(&mut self, head: &HeadAt, read: &mut ResumableRead) -> Result<(), StopReason> {
         let too_large = || GetError::SourceFailed {
             what: "the file is larger than this node can handle".to_owned(),
         };
         let meta = Meta::of(&head.head, ambient::random_bytes()).ok_or_else(too_large)?;
         let can_skip = meta.ranges && !meta.single && meta.layout.length().is_some();
         if self.is_sparse && !can_skip {
-            return Err(Stop::NeedsCluster);
+            return Err(StopReason::NeedsCluster);
         }
         self.named = Instant::now();
         let uncached = &self.to.context.news.uncached;

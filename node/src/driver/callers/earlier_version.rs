@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Destination};
+use dfnode_api::access::{CallerId, ReroutedTask};
 use dfnode_tracker::VersionId;
 use tokio::time::Instant;
 
@@ -10,7 +10,7 @@ use super::report::{Context, Report};
 use crate::callbacks::pin_holders::{OfferedVersion, WantedVersion};
 
 /// The last confirmed version that would do, of those that lie aside here and the one that a pin holds.
-pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Destination> {
+pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<ReroutedTask> {
     let mut found = Vec::new();
     for stored in context.store.whole_versions(wanted.task) {
         let version = stored.meta.version;
@@ -37,7 +37,7 @@ pub(super) async fn find(context: &Context, wanted: WantedVersion) -> Option<Des
         found.push(OfferedVersion { version, age });
     }
     let newest = found.into_iter().min_by_key(|it| it.age)?;
-    Some(Destination::Earlier(newest.version, newest.age))
+    Some(ReroutedTask::Earlier(newest.version, newest.age))
 }
 
 /// Reports whether a version that lies aside is newer than the task's, which the source confirmed `age` before `now`.

@@ -1,12 +1,12 @@
 //! Decides how a caller goes on when its task cannot serve it.
 
-use dfnode_api::access::{Destination, Rejection, SeparationReason, is_in_common_task};
+use dfnode_api::access::{Rejection, ReroutedTask, SeparationReason, is_in_common_task};
 use dfnode_api::get::{ContentName, GetError, GetEvent, Gone, SourcePolicy};
 use dfnode_http::Incident;
 use dfnode_tracker::Extent;
 
 use super::session::{Exit, Session, Step};
-use crate::driver::stats::Bypass;
+use crate::driver::stats::BypassReason;
 use crate::driver::tasks::TaskState;
 
 impl Session {
@@ -43,7 +43,7 @@ impl Session {
             }
             Rejection::Direct => {
                 self.announce_restart()?;
-                Exit::Direct(Bypass::Unshareable, None)
+                Exit::Direct(BypassReason::Unshareable, None)
             }
             Rejection::Unavailable(why) => Exit::Unavailable {
                 why,
@@ -62,7 +62,7 @@ impl Session {
         if is_in_common_task(&self.request, self.caller.task)
             && !self.request.content.iter().any(is_own)
         {
-            let to = Destination::OwnAuthority(SeparationReason::Failed);
+            let to = ReroutedTask::OwnAuthority(SeparationReason::Failed);
             return self.leave(Rejection::Moved(to), state);
         }
         if state.is_contradicted && self.can_ask_plainly(&error) {
@@ -70,7 +70,7 @@ impl Session {
                 &error,
                 "the source contradicts itself; trying once more, without sharing the download",
             )?;
-            return Ok(Some(Exit::Direct(Bypass::Inconsistent, None)));
+            return Ok(Some(Exit::Direct(BypassReason::Inconsistent, None)));
         }
         self.fail_for_lack_of_space(error, state.space_needed)
     }
@@ -109,7 +109,7 @@ impl Session {
         self.fall_back(&error, "cannot store the file; bypassing the cache")?;
         self.context.news.incidents.add(Incident::NoRoom, "", "");
         let reached = Some(self.reported.done_bytes);
-        Ok(Some(Exit::Direct(Bypass::NoSpace, reached)))
+        Ok(Some(Exit::Direct(BypassReason::NoSpace, reached)))
     }
 
     pub(super) fn fall_back(&mut self, error: &GetError, what: &str) -> Result<(), Gone> {

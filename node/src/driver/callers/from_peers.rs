@@ -34,12 +34,12 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::direct::{MAX_GIVEN_PART, RETRIES, limits_of};
-use super::peer_pace::{PeerPace, Reason, StreamState};
+use super::peer_pace::{PeerPace, SourceReadReason, StreamState};
 use super::report::{Context, Report};
 use super::sink::{Sink, internal};
-use super::stream::{Origin, Recipient, Stream};
+use super::stream::{ByteOrigin, Recipient, Stream};
 use crate::driver::memory_windows::Cursor;
-use crate::driver::stats::Bypass;
+use crate::driver::stats::BypassReason;
 use crate::driver::tasks::TaskState;
 
 /// A read of the source ends when the peers are this far ahead of it.
@@ -51,7 +51,7 @@ const UNBEARABLE_RATE: u64 = 1_000_000;
 const KEEP_ALIVE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a stream ends early.
-pub(super) enum Stop {
+pub(super) enum StopReason {
     /// The task or the caller's rights have changed.
     Interrupted,
     /// The caller needs a download of its own from the source.
@@ -59,7 +59,7 @@ pub(super) enum Stop {
     Failed(GetError),
 }
 
-impl From<GetError> for Stop {
+impl From<GetError> for StopReason {
     fn from(error: GetError) -> Self {
         Self::Failed(error)
     }
@@ -68,14 +68,14 @@ impl From<GetError> for Stop {
 /// A read of the source beside the peers.
 struct SourceRead {
     steps: BoxStream<'static, Result<ReadStep, SourceFailure>>,
-    reason: Reason,
+    reason: SourceReadReason,
     /// The offset of its next byte.
     at: u64,
     responded: Instant,
 }
 
 /// What has happened to a caller before its stream.
-pub(super) struct History {
+pub(super) struct EarlierProgress {
     /// Whether the caller had begun to read the cache file.
     pub(super) was_started: bool,
     /// The ranges that were cached when the caller came.
@@ -89,14 +89,14 @@ pub(super) struct History {
 }
 
 /// Finds the bytes of one stream.
-pub(super) struct Supplier<'a> {
+pub(super) struct ByteSupplier<'a> {
     context: &'a Context,
     to: Recipient<'a>,
     meta: &'a Meta,
     cursor: Cursor,
     /// Present once the caller has been told that it starts.
     pub(super) stream: Option<Stream<'a>>,
-    history: History,
+    history: EarlierProgress,
     pace: PeerPace,
     keep_alive_at: Instant,
     space: SpaceWatch,
@@ -107,12 +107,12 @@ pub(super) struct Supplier<'a> {
     is_counted: bool,
 }
 
-impl<'a> Supplier<'a> {
+impl<'a> ByteSupplier<'a> {
     pub(super) fn new(
         context: &'a Context,
         to: Recipient<'a>,
         meta: &'a Meta,
-        history: History,
+        history: EarlierProgress,
     ) -> Self {
         let task = to.task;
         let blocks = blocks_of(meta, &wanted(to.request.read_range(), meta.layout.length()));
@@ -136,7 +136,7 @@ impl<'a> Supplier<'a> {
         }
     }
 
-    pub(super) async fn run(&mut self) -> Result<GetSummary, Stop> {
+    pub(super) async fn run(&mut self) -> Result<GetSummary, StopReason> {
         let mut last = Bytes::new();
         while !self.rest().is_empty() {
             let (at, bytes, origin) = self.next().await?;
@@ -182,7 +182,7 @@ impl<'a> Supplier<'a> {
     }
 
     /// Waits for bytes that begin at or before the next one. Returns them with their offset.
-    async fn next(&mut self) -> Result<(u64, Bytes, Origin), Stop> {
+    async fn next(&mut self) -> Result<(u64, Bytes, ByteOrigin), StopReason> {
         let rest = self.rest();
         let block = BlockIndex(blocks_of(self.meta, &rest).start);
         loop {
@@ -191,7 +191,8 @@ impl<'a> Supplier<'a> {
                 Availability::Near | Availability::Certain
             );
             self.source.take_if(|read| {
-                read.reason == Reason::Absent && is_near || read.at + OVERTAKEN_BYTES < rest.start
+                read.reason == SourceReadReason::Absent && is_near
+                    || read.at + OVERTAKEN_BYTES < rest.start
             });
             match self.cursor.read(block).await {
                 Ok(bytes) => {
@@ -227,7 +228,7 @@ impl<'a> Supplier<'a> {
             };
             if let Some((at, bytes)) = self.handle_step(step) {
                 self.return_to_cache().await;
-                return Ok((at, bytes, Origin::Source));
+                return Ok((at, bytes, ByteOrigin::Source));
             }
         }
     }
@@ -249,27 +250,27 @@ impl<'a> Supplier<'a> {
         }
     }
 
-    fn origin_of(&mut self, block: &Range<u64>) -> Origin {
+    fn origin_of(&mut self, block: &Range<u64>) -> ByteOrigin {
         if self.cursor.was_brought {
             self.count_bypass();
             self.history.counted_from_source += block.end - block.start;
-            return Origin::Source;
+            return ByteOrigin::Source;
         }
         let history = &mut self.history;
         if history.had.iter().any(|run| run.contains(&block.start)) {
-            return Origin::Cache;
+            return ByteOrigin::Cache;
         }
         let state = history.state.borrow();
         let counted = history.counted_from_source + (block.end - block.start);
         if state.from_peers > 0 && counted > state.from_source {
-            return Origin::Peers;
+            return ByteOrigin::Peers;
         }
         history.counted_from_source = counted;
-        Origin::Source
+        ByteOrigin::Source
     }
 
     /// Starts a read of the source if the peers will not do. The tracker fails a caller that has no source.
-    async fn consider_source(&mut self) -> Result<(), Stop> {
+    async fn consider_source(&mut self) -> Result<(), StopReason> {
         if self.source.is_some() || self.to.request.source == SourcePolicy::Never {
             return Ok(());
         }
@@ -282,7 +283,7 @@ impl<'a> Supplier<'a> {
                 failure,
                 SourceFailure::Changed | SourceFailure::Final { .. }
             ) {
-                return Err(Stop::NeedsSource);
+                return Err(StopReason::NeedsSource);
             }
             return Err(GetError::from(failure.clone()).into());
         }
@@ -297,7 +298,7 @@ impl<'a> Supplier<'a> {
         });
         let can_join =
             self.stream.is_some() && self.meta.is_resumable() && !self.meta.has_no_source();
-        let is_bearable = |reason: &Reason| matches!(reason, Reason::Trial { peer_rate, .. } if *peer_rate >= UNBEARABLE_RATE || !self.history.is_confirmed);
+        let is_bearable = |reason: &SourceReadReason| matches!(reason, SourceReadReason::Trial { peer_rate, .. } if *peer_rate >= UNBEARABLE_RATE || !self.history.is_confirmed);
         let Some(reason) = reason.filter(|it| can_join || !is_bearable(it)) else {
             return Ok(());
         };
@@ -312,7 +313,7 @@ impl<'a> Supplier<'a> {
             }
         }
         if !can_join {
-            return Err(Stop::NeedsSource);
+            return Err(StopReason::NeedsSource);
         }
         self.read_source(reason);
         Ok(())
@@ -320,15 +321,15 @@ impl<'a> Supplier<'a> {
 
     fn count_bypass(&mut self) {
         if !std::mem::replace(&mut self.is_counted, true) {
-            self.context.count_bypass(Bypass::NoSpace);
+            self.context.count_bypass(BypassReason::NoSpace);
             self.to.sender.note_lack_of_space();
             self.context.news.incidents.add(Incident::NoRoom, "", "");
         }
     }
 
-    fn read_source(&mut self, reason: Reason) {
+    fn read_source(&mut self, reason: SourceReadReason) {
         let mut range = self.rest();
-        if let Reason::Trial { bytes, .. } = reason {
+        if let SourceReadReason::Trial { bytes, .. } = reason {
             range.end = range.end.min(range.start + bytes);
         } else {
             if !self.is_counted {
@@ -377,7 +378,7 @@ impl<'a> Supplier<'a> {
             }
             Ok(ReadStep::End(_)) => {
                 let read = self.source.take()?;
-                if let Reason::Trial { bytes, peer_rate } = read.reason {
+                if let SourceReadReason::Trial { bytes, peer_rate } = read.reason {
                     let reason = self
                         .pace
                         .end_trial(bytes, peer_rate, read.responded.elapsed())?;

@@ -42,12 +42,12 @@ pub(super) struct GuestMonitor {
     last: Option<DownloadProgress>,
     /// When this host last got a block, or was itself the cause of the wait.
     advanced: Now,
-    window: Window,
+    window: RateWindow,
 }
 
 /// What has been read since some time.
 #[derive(Debug, Default)]
-struct Window {
+struct RateWindow {
     began: Now,
     /// The bytes of this file.
     own: u64,
@@ -55,7 +55,7 @@ struct Window {
     all: u64,
 }
 
-impl Window {
+impl RateWindow {
     fn at(began: Now) -> Self {
         Self {
             began,
@@ -79,7 +79,7 @@ impl GuestMonitor {
             came: now,
             last: None,
             advanced: now,
-            window: Window::at(now),
+            window: RateWindow::at(now),
         }
     }
 
@@ -90,7 +90,7 @@ impl GuestMonitor {
             return 0;
         };
         let Some(before) = before.filter(|before| before.version == supply.version) else {
-            (self.advanced, self.window) = (now, Window::at(now));
+            (self.advanced, self.window) = (now, RateWindow::at(now));
             return 0;
         };
         if supply.here > before.here || supply.awaits_this_host {
@@ -125,13 +125,13 @@ impl GuestMonitor {
         if now - self.came < self.limit && !back_to_source.is_none_or(allow) {
             return false;
         }
-        self.window = Window::at(now);
+        self.window = RateWindow::at(now);
         back_to_source.is_some()
     }
 
     /// The reason to leave at the end of a period, if there is one.
     fn back_to_source(&self, now: Now) -> Option<BackToSource> {
-        let Window { began, own, all } = self.window;
+        let RateWindow { began, own, all } = self.window;
         let stall = |since: Now, patience| {
             let waited = now - since;
             (waited >= patience).then_some(BackToSource::Stall { waited, patience })

@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::guest_monitor::{DownloadProgress, GuestMonitor};
 use super::{Callers, WaitingCaller};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::driver::reads::SourceReads;
 use crate::driver::stats::SEPARATIONS;
 use crate::driver::tasks::Tasks;
@@ -54,7 +54,7 @@ impl Callers {
     pub(in crate::driver) fn sort_by_authority(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         task: TaskId,
     ) {
@@ -82,7 +82,7 @@ impl Callers {
     pub(in crate::driver) fn watch_guests(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         reads: &mut SourceReads,
     ) {
@@ -141,7 +141,7 @@ impl Callers {
     fn supply(
         &self,
         now: Now,
-        machines: &Machines,
+        machines: &StateMachines,
         tasks: &Tasks,
         task: TaskId,
     ) -> Option<DownloadProgress> {

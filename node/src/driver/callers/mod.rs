@@ -47,9 +47,9 @@ pub(crate) use self::job::DownloadJob;
 use self::report::Context;
 pub(super) use self::report::Report;
 pub(crate) use self::route::has_host;
-use self::session::Admission;
-use self::wait_reason::Stall;
-use super::context::Machines;
+use self::session::AdmittedVersion;
+use self::wait_reason::StallTimer;
+use super::context::StateMachines;
 use super::reads::SourceReads;
 use super::tasks::Tasks;
 use crate::replica::Replica;
@@ -62,7 +62,7 @@ pub(super) struct Callers {
     replicas: BTreeMap<CallerId, Replica>,
     claims: OpenClaims,
     /// The tasks that have callers.
-    active: BTreeMap<TaskId, Stall>,
+    active: BTreeMap<TaskId, StallTimer>,
     /// The tasks whose new callers are yet to be judged.
     joined: VecDeque<TaskId>,
     /// The number of downloads, including the direct ones and those that wait for free space.
@@ -88,7 +88,7 @@ struct WaitingCaller {
     has_secrets: bool,
     /// When the caller came, for the rule for versions.
     came: Now,
-    admission: watch::Sender<Option<Admission>>,
+    admission: watch::Sender<Option<AdmittedVersion>>,
     decision: watch::Sender<Decision>,
     wait_reason: WaitReasonCell,
     /// Present while the caller is in the common task of a digest.
@@ -147,7 +147,12 @@ impl Callers {
         self.joined.pop_front()
     }
 
-    pub(super) fn handle_claim(&mut self, now: Now, machines: &mut Machines, claim: ClaimRequest) {
+    pub(super) fn handle_claim(
+        &mut self,
+        now: Now,
+        machines: &mut StateMachines,
+        claim: ClaimRequest,
+    ) {
         let machines = (&mut machines.tracker, &machines.access);
         let key = &self.context.credential_key;
         self.claims.add(now, machines, key, claim);
@@ -172,7 +177,7 @@ impl Callers {
     pub(super) fn handle_report(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         reads: &mut SourceReads,
         is_alone: bool,

@@ -25,7 +25,7 @@ const TRIAL_GROWTH: u64 = 8;
 
 /// Why the source is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum SourceReadReason {
     /// No peer has the next block. The read ends when one has.
     Absent,
     /// To compare so many bytes with the peers' bytes per second.
@@ -80,15 +80,17 @@ impl PeerPace {
     }
 
     /// Why the source should be read now, if it should.
-    pub(super) fn propose(&mut self, sight: StreamState) -> Option<Reason> {
+    pub(super) fn propose(&mut self, sight: StreamState) -> Option<SourceReadReason> {
         let before = *self.host_bytes.get_or_insert(sight.host_bytes);
         match sight.availability {
             Availability::Certain => return None,
-            Availability::Absent => return Some(Reason::Absent),
+            Availability::Absent => return Some(SourceReadReason::Absent),
             Availability::Near | Availability::Unknown if !self.pause.is_zero() => return None,
-            Availability::Unknown if self.stalled >= PATIENCE => return Some(Reason::Absent),
+            Availability::Unknown if self.stalled >= PATIENCE => {
+                return Some(SourceReadReason::Absent);
+            }
             Availability::Near if self.stalled >= LONG_PATIENCE && sight.limit >= FAST_RATE => {
-                return Some(Reason::Slow);
+                return Some(SourceReadReason::Slow);
             }
             Availability::Near | Availability::Unknown => {}
         }
@@ -106,22 +108,22 @@ impl PeerPace {
         let bytes = (sight.left_bytes / TRIAL_DIVISOR)
             .min(FAST_RATE)
             .max(sight.block_bytes);
-        is_worth.then_some(Reason::Trial { bytes, peer_rate })
+        is_worth.then_some(SourceReadReason::Trial { bytes, peer_rate })
     }
 
     /// The question to the tracker for a proposed read. A block that nobody has needs none.
     pub(super) fn back_to_source(
         &self,
-        reason: Reason,
+        reason: SourceReadReason,
         availability: Availability,
     ) -> Option<BackToSource> {
         let patience = match reason {
-            Reason::Trial { peer_rate, .. } => {
+            SourceReadReason::Trial { peer_rate, .. } => {
                 return Some(BackToSource::Trial { rate: peer_rate });
             }
-            Reason::Absent if availability == Availability::Absent => return None,
-            Reason::Absent => PATIENCE,
-            Reason::Slow => LONG_PATIENCE,
+            SourceReadReason::Absent if availability == Availability::Absent => return None,
+            SourceReadReason::Absent => PATIENCE,
+            SourceReadReason::Slow => LONG_PATIENCE,
         };
         let waited = self.stalled;
         Some(BackToSource::Stall { waited, patience })
@@ -133,17 +135,17 @@ impl PeerPace {
         bytes: u64,
         peer_rate: u64,
         took: Duration,
-    ) -> Option<Reason> {
+    ) -> Option<SourceReadReason> {
         let source_rate = rate(bytes, took);
         if source_rate <= peer_rate * WINNING_FACTOR {
             self.source_rate = Some(source_rate);
             return None;
         }
         if bytes >= peer_rate * PATIENCE.as_secs() {
-            return Some(Reason::Slow);
+            return Some(SourceReadReason::Slow);
         }
         let bytes = bytes * TRIAL_GROWTH;
-        Some(Reason::Trial { bytes, peer_rate })
+        Some(SourceReadReason::Trial { bytes, peer_rate })
     }
 }
 
@@ -169,7 +171,7 @@ mod tests {
                 block_bytes: MB / 4,
                 limit,
             });
-            while let Some(Reason::Trial { bytes, peer_rate }) = reason {
+            while let Some(SourceReadReason::Trial { bytes, peer_rate }) = reason {
                 trials += 1;
                 reason =
                     pace.end_trial(bytes, peer_rate, Duration::from_micros(bytes * MB / source));

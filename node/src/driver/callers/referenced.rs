@@ -9,7 +9,7 @@ use dfnode_tracker::{Meta, TaskId};
 
 use super::job::DownloadJob;
 use super::sink::internal;
-use super::stream::{Origin, Recipient};
+use super::stream::{ByteOrigin, Recipient};
 use crate::driver::context::DriverContext;
 
 /// The version that the caller gets in this way, if any. Whoever knows a share's whole address may read it.
@@ -59,7 +59,7 @@ async fn serve(to: Recipient<'_>, meta: &Meta) -> Result<Option<GetSummary>, Get
             Err(ReadError::Io(error)) => return Err(internal(&error)),
             Err(ReadError::Absent | ReadError::Damaged(_)) => return Ok(None),
         };
-        let next = stream.take(meta.layout.range_of(block).start, &bytes, Origin::Cache);
+        let next = stream.take(meta.layout.range_of(block).start, &bytes, ByteOrigin::Cache);
         stream.send(next).await?;
     }
     stream.verify()?;

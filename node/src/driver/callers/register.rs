@@ -10,7 +10,7 @@ use dfnode_tracker::{DownloadRequest, Part, TaskId, Tracker as _, VersionId};
 use tokio::time::Instant;
 
 use super::{Callers, WaitingCaller};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::driver::tasks::part_of;
 
 /// Maximum age at which [`GetRequest::seen`] counts as current on a calm host.
@@ -23,7 +23,7 @@ impl Callers {
     pub(super) fn register(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         waiting: &WaitingCaller,
         part: Option<Part>,
@@ -50,7 +50,7 @@ impl Callers {
     pub(in crate::driver) fn register_again(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) {
         self.register_replicas(now, &mut machines.tracker, task);
@@ -63,7 +63,7 @@ impl Callers {
     pub(in crate::driver) fn register_whole(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         caller: CallerId,
     ) {
         let waiting = self.waiting.get(&caller);
@@ -76,7 +76,7 @@ impl Callers {
     pub(in crate::driver) fn revalidate(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         caller: CallerId,
     ) {
         if let Some(waiting) = self.waiting.get_mut(&caller) {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::Callers;
 use super::replica_record::ReplicaRecord;
 use super::report::Report;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::driver::tasks::{TaskState, Tasks};
 use crate::replica::Replica;
 
@@ -28,7 +28,7 @@ impl Callers {
     pub(in crate::driver) fn handle_replica(
         &mut self,
         now: Now,
-        (machines, tasks): (&mut Machines, &mut Tasks),
+        (machines, tasks): (&mut StateMachines, &mut Tasks),
         replica: Replica,
         mut reply: oneshot::Sender<Result<(), GetError>>,
     ) {

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use super::report::Context;
 use crate::driver::tasks::TaskState;
 use crate::replica::Replica;
-use crate::telemetry::journal::Ticket;
+use crate::telemetry::journal::DownloadTicket;
 
 /// How often the journal learns how far a copy is.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ pub(super) struct ReplicaRecord {
     before: (u64, u64),
     /// Whether the URL is public if the version is.
     may_publish: bool,
-    ticket: Ticket,
+    ticket: DownloadTicket,
     sender: DownloadSender,
     /// The sender takes events only while this exists.
     _download: Download,

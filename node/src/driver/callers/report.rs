@@ -1,6 +1,6 @@
 //! What a caller's background task tells the loop, and the stage with which the loop answers.
 
-use dfnode_api::access::{CallerId, Destination};
+use dfnode_api::access::{CallerId, ReroutedTask};
 use dfnode_api::get::GetError;
 use dfnode_tracker::{BackToSource, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::oneshot;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::job::DownloadJob;
 use super::session::Session;
 use crate::driver::compat::LegacyTask;
-use crate::driver::stats::Bypass;
+use crate::driver::stats::BypassReason;
 
 pub(super) type Context = crate::driver::context::Context<Report>;
 
@@ -20,8 +20,8 @@ pub(in crate::driver) enum Report {
     /// The caller asks how to go on, perhaps because it was moved out of a task.
     Route {
         job: DownloadJob,
-        moved: Option<(TaskId, Destination)>,
-        stage: oneshot::Sender<Stage>,
+        moved: Option<(TaskId, ReroutedTask)>,
+        stage: oneshot::Sender<NextStep>,
     },
     /// The caller asks whether this node has no peers.
     IsAlone(oneshot::Sender<bool>),
@@ -30,7 +30,7 @@ pub(in crate::driver) enum Report {
     /// The cache seems to have room for a task that is being streamed.
     HasRoom(TaskId),
     /// The versions that lie aside have been compared with that of the caller's task. One may be newer.
-    Compared(CallerId, Option<Destination>),
+    Compared(CallerId, Option<ReroutedTask>),
     /// The caller has left its task.
     Left(CallerId),
     /// A direct download has delivered this version, which the source named at that time. The caller learns of its
@@ -47,11 +47,11 @@ pub(in crate::driver) enum Report {
 }
 
 /// What a caller does next.
-pub(in crate::driver) enum Stage {
+pub(in crate::driver) enum NextStep {
     /// Checks whether an entry of the first release holds its file.
     Inherit(Box<LegacyTask>),
     /// Asks the loop for its task. It may have been moved out of another.
-    Route(Option<(TaskId, Destination)>),
+    Route(Option<(TaskId, ReroutedTask)>),
     /// Reads a task in the cache.
     Cached(Box<Session>),
     /// Reads this version of a share from its sharer's file.
@@ -61,7 +61,7 @@ pub(in crate::driver) enum Stage {
     /// Reads the source alone. If it `may_return`, only until the cache has free space.
     Direct {
         caller: CallerId,
-        why: Bypass,
+        why: BypassReason,
         may_return: bool,
     },
     Failed(GetError),

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Once};
 
-use dfnode_api::access::{Applicant, CallerId, Credential, Decision, Destination, task_of};
+use dfnode_api::access::{CallerAccess, CallerId, CredentialHash, Decision, ReroutedTask, task_of};
 use dfnode_api::get::{Claim, GetError, GetRequest, SourcePolicy};
 use dfnode_base::ambient::Clock;
 use dfnode_gossip::Now;
@@ -18,14 +18,14 @@ use super::hub_check::HubCheck;
 use super::job::DownloadJob;
 use super::last_report::LastReported;
 use super::register::just_seen;
-use super::report::Stage;
+use super::report::NextStep;
 use super::session::Session;
-use super::verification::Audit;
-use super::wait_reason::Stall;
+use super::verification::PendingVerification;
+use super::wait_reason::StallTimer;
 use super::{Callers, WaitingCaller, guests, referenced, serve};
 use crate::driver::compat;
-use crate::driver::context::Machines;
-use crate::driver::stats::Bypass;
+use crate::driver::context::StateMachines;
+use crate::driver::stats::BypassReason;
 use crate::driver::tasks::{Tasks, part_of, wanted};
 
 /// Maximum number of concurrent callers across all tasks.
@@ -47,7 +47,7 @@ impl Callers {
     pub(in crate::driver) fn handle_get(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         job: DownloadJob,
     ) {
@@ -72,7 +72,7 @@ impl Callers {
         self.running += 1;
         job.request.claim().into_iter().for_each(Claim::end);
         let stage = match compat::inherited(tasks, &job.request) {
-            Some(inherited) => Stage::Inherit(Box::new(inherited)),
+            Some(inherited) => NextStep::Inherit(Box::new(inherited)),
             None => self.route(now, machines, tasks, job.clone(), None),
         };
         self.context
@@ -83,19 +83,19 @@ impl Callers {
     pub(super) fn route(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         mut job: DownloadJob,
-        moved: Option<(TaskId, Destination)>,
-    ) -> Stage {
+        moved: Option<(TaskId, ReroutedTask)>,
+    ) -> NextStep {
         let mut common = task_of(&job.request, None);
-        if moved.is_none_or(|(_, to)| to == Destination::ThisHost)
+        if moved.is_none_or(|(_, to)| to == ReroutedTask::ThisHost)
             && machines.access.is_redirected_here(common)
         {
             if job.request.allowlist().is_some() {
                 let what = "it redirects to an address of this host, which pods may not reach";
                 let what = what.to_owned();
-                return Stage::Failed(GetError::Usage { what });
+                return NextStep::Failed(GetError::Usage { what });
             }
             Arc::make_mut(&mut job.request).tag = self.context.here.tag(&job.request.tag);
             common = task_of(&job.request, None);
@@ -103,24 +103,24 @@ impl Callers {
         if job.sender.output().has_started() {
             Arc::make_mut(&mut job.request).set_may_offer_draft(false);
         }
-        let credential = Credential::of(&job.request, &self.context.credential_key);
+        let credential = CredentialHash::of(&job.request, &self.context.credential_key);
         let owner = machines.access.owner_of(&job.request, credential);
         let (asked_for, owner) = match moved {
-            None | Some((_, Destination::ThisHost)) => {
+            None | Some((_, ReroutedTask::ThisHost)) => {
                 let task = owner.map_or(common, |_| task_of(&job.request, owner));
                 (guests::first_task(tasks, &job.request, task), owner)
             }
-            Some((from, Destination::OwnAuthority(why))) => {
+            Some((from, ReroutedTask::OwnAuthority(why))) => {
                 tasks.remove_remnant(now, machines, from);
                 (self.separate(&job.request, from, why), None)
             }
-            Some((_, Destination::Private)) => {
+            Some((_, ReroutedTask::Private)) => {
                 let owner = owner.or_else(|| Some(credential.as_owner()));
                 (task_of(&job.request, owner), owner)
             }
-            Some((from, Destination::Earlier(..))) => (from, None),
+            Some((from, ReroutedTask::Earlier(..))) => (from, None),
         };
-        let earlier = if let Some((_, Destination::Earlier(version, age))) = moved {
+        let earlier = if let Some((_, ReroutedTask::Earlier(version, age))) = moved {
             let id = version_id(asked_for, version);
             machines.tracker.restore_confirmation(now, id, version, age);
             Some(version)
@@ -139,20 +139,20 @@ impl Callers {
             job.sender.set_file_task(asked_for);
         }
         if job.is_sparse || job.request.source == SourcePolicy::Only {
-            return Stage::Direct {
+            return NextStep::Direct {
                 caller,
                 why: if job.is_sparse {
-                    Bypass::Sparse
+                    BypassReason::Sparse
                 } else {
-                    Bypass::SourceOnly
+                    BypassReason::SourceOnly
                 },
                 may_return: false,
             };
         }
         if let Some(meta) = referenced::find(&self.context, &job) {
-            return Stage::Referenced(task, Box::new(meta));
+            return NextStep::Referenced(task, Box::new(meta));
         }
-        let applicant = Applicant::new(Arc::clone(&job.request), credential, job.caller.uid);
+        let applicant = CallerAccess::new(Arc::clone(&job.request), credential, job.caller.uid);
         machines.access.enter(caller, applicant, owner);
         let place = Route {
             caller,
@@ -160,17 +160,17 @@ impl Callers {
             earlier,
         };
         let session = self.join(now, machines, tasks, place, credential, job);
-        Stage::Cached(Box::new(session))
+        NextStep::Cached(Box::new(session))
     }
 
     /// Adds a caller to its task.
     fn join(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         route: Route,
-        credential: Credential,
+        credential: CredentialHash,
         job: DownloadJob,
     ) -> Session {
         let Route {
@@ -184,7 +184,7 @@ impl Callers {
         let held = self.context.store.held(task).map(|held| held.byte_runs());
         let progress = self.context.store.progress(task);
         let had = progress.map_or_default(|progress| progress.borrow().byte_runs());
-        let audit = Audit::new(
+        let audit = PendingVerification::new(
             self.context.clone(),
             task,
             &clip(&had, &wanted(request.range, None)),
@@ -226,7 +226,7 @@ impl Callers {
         self.waiting.insert(caller, waiting);
         self.active
             .entry(task)
-            .or_insert_with(|| Stall::new(now, 0));
+            .or_insert_with(|| StallTimer::new(now, 0));
         self.joined.push_back(task);
         Session {
             context: self.context.clone(),

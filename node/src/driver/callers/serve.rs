@@ -13,14 +13,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Unavailable};
+use dfnode_api::access::{CallerId, NoVersionReason};
 use dfnode_api::get::{GetError, GetEvent};
 use dfnode_store::CacheRetries;
 use dfnode_tracker::WaitReason;
 use tokio::time::sleep;
 use tracing::{Instrument as _, debug, debug_span};
 
-use super::report::{Context, Report, Stage};
+use super::report::{Context, NextStep, Report};
 use super::session::{Exit, Session};
 use super::{DownloadJob, direct, earlier_version, hub_check, referenced};
 use crate::callbacks::pin_holders::WantedVersion;
@@ -51,7 +51,7 @@ struct ServedCaller {
     pack_searches: usize,
 }
 
-pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
+pub(super) async fn run(context: Context, job: DownloadJob, first: NextStep) {
     let mut serving = ServedCaller {
         context,
         job,
@@ -71,28 +71,28 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: Stage) {
 
 impl ServedCaller {
     /// Runs one stage, and returns the next unless the download has ended.
-    async fn pass(&mut self, stage: Stage) -> Option<Stage> {
+    async fn pass(&mut self, stage: NextStep) -> Option<NextStep> {
         let (context, job) = (&self.context, &mut self.job);
         match stage {
-            Stage::Inherit(inherited) => {
+            NextStep::Inherit(inherited) => {
                 if let Some(request) = inherited.confirm(context).await {
                     job.request = Arc::new(request);
                 }
-                Some(Stage::Route(None))
+                Some(NextStep::Route(None))
             }
-            Stage::Route(moved) => {
+            NextStep::Route(moved) => {
                 let job = job.clone();
                 context
                     .request(|stage| Report::Route { job, moved, stage })
                     .await
             }
-            Stage::Cached(session) => self.read_cache(session).await,
-            Stage::Referenced(task, meta) => {
+            NextStep::Cached(session) => self.read_cache(session).await,
+            NextStep::Referenced(task, meta) => {
                 let is_lost = Box::pin(referenced::run(context, job, task, &meta)).await;
-                is_lost.then_some(Stage::Route(None))
+                is_lost.then_some(NextStep::Route(None))
             }
-            Stage::WaitForSpace(length) => self.wait_for_space(length).await,
-            Stage::Direct {
+            NextStep::WaitForSpace(length) => self.wait_for_space(length).await,
+            NextStep::Direct {
                 caller,
                 why,
                 may_return,
@@ -110,16 +110,16 @@ impl ServedCaller {
                 self.returns = Box::pin(direct::run(context, task, job, space)).await?;
                 self.has_waited |= !job.is_sparse;
                 job.is_sparse = false;
-                Some(Stage::Route(None))
+                Some(NextStep::Route(None))
             }
-            Stage::Failed(error) => {
+            NextStep::Failed(error) => {
                 job.sender.fail(error);
                 None
             }
         }
     }
 
-    async fn read_cache(&mut self, mut session: Box<Session>) -> Option<Stage> {
+    async fn read_cache(&mut self, mut session: Box<Session>) -> Option<NextStep> {
         let caller = session.caller;
         let span = debug_span!("download", task = %caller.task.short());
         // The route may have marked the request as host-local.
@@ -136,8 +136,8 @@ impl ServedCaller {
             Exit::Unavailable { why, has_started } => {
                 return Box::pin(self.leave_for_earlier(caller, *why, has_started)).await;
             }
-            Exit::Moved(to) => Some(Stage::Route(Some((caller.task, to)))),
-            Exit::NoSpace(length) => Some(Stage::WaitForSpace(length)),
+            Exit::Moved(to) => Some(NextStep::Route(Some((caller.task, to)))),
+            Exit::NoSpace(length) => Some(NextStep::WaitForSpace(length)),
             Exit::Direct(why, reached) => {
                 // Without peers, returning to the cache would only read the delivered bytes from the source again.
                 let is_alone = self.context.request(Report::IsAlone).await?;
@@ -145,7 +145,7 @@ impl ServedCaller {
                 if let Some(reached) = reached {
                     self.returns.lost(reached);
                 }
-                Some(Stage::Direct {
+                Some(NextStep::Direct {
                     caller,
                     why,
                     may_return: reached.is_some(),
@@ -159,9 +159,9 @@ impl ServedCaller {
     async fn leave_for_earlier(
         &mut self,
         caller: CallerId,
-        why: Unavailable,
+        why: NoVersionReason,
         has_started: bool,
-    ) -> Option<Stage> {
+    ) -> Option<NextStep> {
         self.context.report(Report::Left(caller)).await;
         self.pack_searches += 1;
         if let Some(&pause) = UNPACK_PAUSES.get(self.pack_searches - 1)
@@ -172,7 +172,7 @@ impl ServedCaller {
             if has_started {
                 self.job.sender.send(GetEvent::Restarted).ok()?;
             }
-            return Some(Stage::Route(None));
+            return Some(NextStep::Route(None));
         }
         let wanted = WantedVersion {
             task: caller.task,
@@ -182,7 +182,7 @@ impl ServedCaller {
             may_be_private: false,
         };
         let Some(to) = earlier_version::find(&self.context, wanted).await else {
-            return Some(Stage::Failed(why.error));
+            return Some(NextStep::Failed(why.error));
         };
         if wanted.only.is_none() {
             let url = dfnode_source::Redacted(&self.job.request.url);
@@ -191,7 +191,7 @@ impl ServedCaller {
         if has_started {
             self.job.sender.send(GetEvent::Restarted).ok()?;
         }
-        Some(Stage::Route(Some((caller.task, to))))
+        Some(NextStep::Route(Some((caller.task, to))))
     }
 
     async fn leave_wrong_copy(
@@ -199,7 +199,7 @@ impl ServedCaller {
         caller: CallerId,
         error: GetError,
         is_from_source: bool,
-    ) -> Option<Stage> {
+    ) -> Option<NextStep> {
         self.context.report(Report::Left(caller)).await;
         self.context
             .request(|removed| Report::WrongCopy(caller.task, removed))
@@ -207,13 +207,13 @@ impl ServedCaller {
         self.wrong_copies += 1;
         let tag = hub_check::next_tag(&self.job.request.tag, self.wrong_copies);
         let Some(tag) = tag.filter(|_| !is_from_source) else {
-            return Some(Stage::Failed(error));
+            return Some(NextStep::Failed(error));
         };
         Arc::make_mut(&mut self.job.request).tag = tag;
-        Some(Stage::Route(None))
+        Some(NextStep::Route(None))
     }
 
-    async fn wait_for_space(&mut self, length: u64) -> Option<Stage> {
+    async fn wait_for_space(&mut self, length: u64) -> Option<NextStep> {
         let DownloadJob {
             request, sender, ..
         } = &self.job;
@@ -224,8 +224,8 @@ impl ServedCaller {
         self.has_waited = true;
         tokio::select! {
             () = sender.gone() => None,
-            () = sleep(delay.min(MAX_SPACE_WAIT)) => Some(Stage::Route(None)),
-            () = sleep(request.timeout.unwrap_or(Duration::MAX)) => Some(Stage::Failed(GetError::Timeout)),
+            () = sleep(delay.min(MAX_SPACE_WAIT)) => Some(NextStep::Route(None)),
+            () = sleep(request.timeout.unwrap_or(Duration::MAX)) => Some(NextStep::Failed(GetError::Timeout)),
         }
     }
 }

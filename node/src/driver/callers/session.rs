@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{CallerId, Decision, Destination, Unavailable};
+use dfnode_api::access::{CallerId, Decision, NoVersionReason, ReroutedTask};
 use dfnode_api::get::{
     CacheFile, DownloadSender, Fetch, GetError, GetEvent, GetProgress, GetSummary, Gone, Started,
     UNCONFIRMED_NOTE,
@@ -22,9 +22,9 @@ use super::hub_check::{HubCheck, Verdict};
 use super::last_report::LastReported;
 use super::report::Context;
 use super::stream::credit_reused;
-use super::verification::{Audit, AuditResult};
+use super::verification::{AuditResult, PendingVerification};
 use super::waits::{at, changed};
-use crate::driver::stats::Bypass;
+use crate::driver::stats::BypassReason;
 use crate::driver::tasks::{ReadableVersion, TaskState, same_kind, wanted};
 
 /// Minimum interval between progress events.
@@ -34,7 +34,7 @@ const SMALL_FILE_DELAY: Duration = Duration::from_millis(10);
 
 /// The version that a caller may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Admission {
+pub(super) struct AdmittedVersion {
     pub(super) version: VersionId,
     /// Whether the source named it recently enough for this caller.
     pub(super) is_confirmed: bool,
@@ -51,9 +51,9 @@ pub(in crate::driver) struct Session {
     pub(super) state: watch::Receiver<TaskState>,
     /// The caller gets bytes only of a version that both the decision and the admission name.
     pub(super) decision: watch::Receiver<Decision>,
-    pub(super) admission: watch::Receiver<Option<Admission>>,
+    pub(super) admission: watch::Receiver<Option<AdmittedVersion>>,
     pub(super) reported: LastReported,
-    pub(super) audit: Audit,
+    pub(super) audit: PendingVerification,
     pub(super) hub_check: HubCheck,
     pub(super) reader: Reader,
     /// Whether the caller has already waited for free space.
@@ -67,14 +67,14 @@ pub(super) enum Exit {
     /// It finished, failed or disconnected.
     Ended,
     /// It belongs to another task.
-    Moved(Destination),
+    Moved(ReroutedTask),
     /// The task has no version for it. It has not been told so, nor to discard what it has received.
     Unavailable {
-        why: Box<Unavailable>,
+        why: Box<NoVersionReason>,
         has_started: bool,
     },
     /// It continues with a direct download. If it may return to the cache later, it had received so many bytes.
-    Direct(Bypass, Option<u64>),
+    Direct(BypassReason, Option<u64>),
     /// It waits for free space for a file of this length (0 if unknown), and tries again.
     NoSpace(u64),
     /// The copy is not the file that the hub has named. Another may be right, unless the source has just sent this one.
@@ -88,7 +88,7 @@ pub(super) enum Exit {
 pub(super) type Step = Result<Option<Exit>, Gone>;
 
 /// The state of the file.
-enum Written {
+enum FileState {
     /// Some of it can be read.
     Part,
     /// All of it can.
@@ -293,29 +293,29 @@ impl Session {
         let written = self.written(ready);
         match written {
             // The loop learns of this too, and then opens a window or fails the task.
-            Written::Failed(_) if takes_stream(&self.request) => {
+            FileState::Failed(_) if takes_stream(&self.request) => {
                 self.reported.next_progress = None;
                 return Ok(None);
             }
-            Written::Failed(error) => {
+            FileState::Failed(error) => {
                 let bytes = ready.meta.layout.length().unwrap_or(0);
                 return self.fail_for_lack_of_space(error, Some(bytes));
             }
-            Written::TakenBack => {
+            FileState::TakenBack => {
                 self.sender.send(GetEvent::Restarted)?;
                 self.reported.void();
                 return self.again(ready);
             }
-            Written::Whole => {}
-            Written::Part if is_complete && self.sender.output().is_in_use() => {}
-            Written::Part => {
+            FileState::Whole => {}
+            FileState::Part if is_complete && self.sender.output().is_in_use() => {}
+            FileState::Part => {
                 // Skip the scan until a report is due, because it is linear in the number of blocks.
                 let due = self.reported.next_progress;
                 if due.is_some_and(|due| due > Instant::now()) {
                     return Ok(None);
                 }
             }
-            Written::Gone => return Ok(None),
+            FileState::Gone => return Ok(None),
         }
         let length = ready.meta.layout.length();
         let wanted = wanted(self.request.range, length);
@@ -374,21 +374,21 @@ impl Session {
     }
 
     /// Returns the state of the file.
-    fn written(&mut self, ready: &ReadableVersion) -> Written {
+    fn written(&mut self, ready: &ReadableVersion) -> FileState {
         let progress = ready.written.borrow();
         if let Some(failure) = progress.failure.clone() {
-            return Written::Failed(failure.into());
+            return FileState::Failed(failure.into());
         }
         if progress.gone {
-            return Written::Gone;
+            return FileState::Gone;
         }
         if progress.epoch != *self.reported.epoch.get_or_insert(progress.epoch) {
-            return Written::TakenBack;
+            return FileState::TakenBack;
         }
         if progress.is_whole() {
-            Written::Whole
+            FileState::Whole
         } else {
-            Written::Part
+            FileState::Part
         }
     }
 

@@ -23,7 +23,7 @@ use crate::driver::context::DriverContext;
 
 /// Where bytes have come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum ByteOrigin {
     Cache,
     Peers,
     Source,
@@ -185,7 +185,7 @@ impl Stream<'_> {
 
     /// Hashes and returns those of the `bytes` at offset `at` that come next. They must be [sent](Self::send) before any
     /// others are taken, and must leave no gap.
-    pub(super) fn take(&mut self, at: u64, bytes: &Bytes, origin: Origin) -> Bytes {
+    pub(super) fn take(&mut self, at: u64, bytes: &Bytes, origin: ByteOrigin) -> Bytes {
         let rest = self.rest();
         let index = |offset: u64| {
             let index = usize::try_from(offset.saturating_sub(at));
@@ -199,9 +199,9 @@ impl Stream<'_> {
         let count = next.len() as u64;
         self.progress.done_bytes += count;
         match origin {
-            Origin::Cache => self.progress.from_cache += count,
-            Origin::Peers => self.progress.from_peers += count,
-            Origin::Source => self.progress.from_source += count,
+            ByteOrigin::Cache => self.progress.from_cache += count,
+            ByteOrigin::Peers => self.progress.from_peers += count,
+            ByteOrigin::Source => self.progress.from_source += count,
         }
         next
     }

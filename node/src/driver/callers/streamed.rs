@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::{Decision, Rejection, Unavailable, must_await_digest};
+use dfnode_api::access::{Decision, NoVersionReason, Rejection, must_await_digest};
 use dfnode_api::get::{GetError, GetSummary, SourcePolicy};
 use dfnode_api::wanted_range::takes_stream;
 use dfnode_base::ambient::Clock;
@@ -13,11 +13,11 @@ use dfnode_tracker::Meta;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::from_peers::{History, Stop, Supplier};
+use super::from_peers::{ByteSupplier, EarlierProgress, StopReason};
 use super::report::Report;
 use super::session::{Exit, Session, Step};
 use super::stream::Recipient;
-use crate::driver::stats::Bypass;
+use crate::driver::stats::BypassReason;
 use crate::driver::tasks::TaskState;
 
 /// How long a caller that has all its bytes waits for the cache to have them too.
@@ -90,14 +90,14 @@ impl Session {
         if is_confirmed && !self.follows_draft {
             context.news.uncached.add_download(&request, meta.version);
         }
-        let history = History {
+        let history = EarlierProgress {
             was_started: self.reported.started.is_some(),
             had: self.reported.had.clone(),
             state: self.state.clone(),
             counted_from_source: self.reported.from_source,
             is_confirmed,
         };
-        let mut supplier = Supplier::new(&context, to, meta, history);
+        let mut supplier = ByteSupplier::new(&context, to, meta, history);
         let ended = tokio::select! {
             biased;
             stop = self.interruption(meta) => Err(stop),
@@ -123,27 +123,27 @@ impl Session {
         &mut self,
         meta: &Meta,
         is_confirmed: bool,
-        ended: Result<GetSummary, Stop>,
+        ended: Result<GetSummary, StopReason>,
     ) -> Step {
         let state = self.state.borrow().clone();
         let no_space = state.failure.clone().unwrap_or(GetError::NoSpace);
         match ended {
             Ok(summary) => self.succeed(&state, summary)?,
-            Err(Stop::Interrupted) => return Ok(None),
-            Err(Stop::NeedsSource | Stop::Failed(GetError::SourceFailed { .. }))
+            Err(StopReason::Interrupted) => return Ok(None),
+            Err(StopReason::NeedsSource | StopReason::Failed(GetError::SourceFailed { .. }))
                 if !is_confirmed && meta.public =>
             {
                 let what = "it is down, and no other host has all of the file".to_owned();
-                let why = Unavailable {
+                let why = NoVersionReason {
                     error: GetError::SourceFailed { what },
                     private: None,
                 };
                 return self.leave(Rejection::Unavailable(Box::new(why)), &state);
             }
-            Err(Stop::NeedsSource) => {
+            Err(StopReason::NeedsSource) => {
                 return self.fail_for_lack_of_space(no_space, meta.layout.length());
             }
-            Err(Stop::Failed(error @ GetError::DigestMismatch { .. })) => {
+            Err(StopReason::Failed(error @ GetError::DigestMismatch { .. })) => {
                 // A digest that only this caller names may be its mistake.
                 if self.request.digest.is_none() {
                     self.context.windows.spoil(self.caller.task, meta.version);
@@ -154,24 +154,24 @@ impl Session {
                         &error,
                         "the streamed file does not match its digest; reading the source",
                     )?;
-                    return Ok(Some(Exit::Direct(Bypass::Inconsistent, None)));
+                    return Ok(Some(Exit::Direct(BypassReason::Inconsistent, None)));
                 }
                 self.sender.fail(error);
             }
-            Err(Stop::Failed(error)) => self.sender.fail(error),
+            Err(StopReason::Failed(error)) => self.sender.fail(error),
         }
         Ok(Some(Exit::Ended))
     }
 
     /// Waits until the caller may no longer get `meta`, or its task fails.
-    async fn interruption(&mut self, meta: &Meta) -> Stop {
+    async fn interruption(&mut self, meta: &Meta) -> StopReason {
         loop {
             let state = self.state.borrow_and_update().clone();
             if self.new_failure(&state).is_some()
                 || state.attempt != self.reported.attempt
                 || !self.may_have(meta)
             {
-                return Stop::Interrupted;
+                return StopReason::Interrupted;
             }
             let changed = tokio::select! {
                 changed = self.state.changed() => changed,

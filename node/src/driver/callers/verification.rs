@@ -17,7 +17,7 @@ use super::report::{Context, Report};
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Tracks the cached ranges that are withheld from one caller until they are verified.
-pub(super) struct Audit {
+pub(super) struct PendingVerification {
     context: Context,
     task: TaskId,
     /// The ranges that were cached when the caller arrived, in ascending order.
@@ -26,12 +26,12 @@ pub(super) struct Audit {
     unseen: VecDeque<Range<u64>>,
     /// The file's count of external modifications when the caller arrived.
     touches: u64,
-    running: Option<Running>,
+    running: Option<RunningCheck>,
     /// Whether the final check has passed.
     closed: bool,
 }
 
-struct Running {
+struct RunningCheck {
     slice: Range<u64>,
     /// Whether this is the final check, which covers bytes that the caller has already seen.
     is_closing: bool,
@@ -46,7 +46,7 @@ pub(super) struct AuditResult {
     pub(super) were_seen: bool,
 }
 
-impl Audit {
+impl PendingVerification {
     /// Creates an audit of `had`, the ranges that are cached when the caller arrives.
     pub(super) fn new(context: Context, task: TaskId, had: &[Range<u64>]) -> Self {
         let touches = context.store.touches(task);
@@ -110,7 +110,7 @@ impl Audit {
             }
             Ok(damaged)
         });
-        self.running = Some(Running {
+        self.running = Some(RunningCheck {
             slice,
             is_closing,
             work,

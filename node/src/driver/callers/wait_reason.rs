@@ -19,13 +19,13 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_LOG_AFTER: Duration = Duration::from_secs(5);
 
 /// Measures how long a task with callers has gained no block.
-pub(super) struct Stall {
+pub(super) struct StallTimer {
     bytes: u64,
     since: Now,
     log_after: Duration,
 }
 
-impl Stall {
+impl StallTimer {
     pub(super) const fn new(now: Now, bytes: u64) -> Self {
         Self {
             bytes,
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn a_stall_is_logged_with_backoff() {
         let at = |second: u64| Now::from_micros(second * 1_000_000);
-        let mut stall = Stall::new(at(0), 0);
+        let mut stall = StallTimer::new(at(0), 0);
         // A block arrives after 30 s.
         let is_logged = |second: &u64| stall.update(at(*second), second / 30).is_some();
         assert_eq!(

@@ -25,14 +25,14 @@ const MAX_SENT: usize = 4096;
 
 /// The requests for deltas, in both directions.
 #[derive(Default)]
-pub(super) struct Requests {
+pub(super) struct DeltaRequests {
     /// Each linked peer's last one, until the `Want` that follows it.
     received: BTreeMap<PeerId, DeltaRequest>,
     /// This node's latest.
     sent: VecDeque<(PeerId, TaskId, BlockIndex)>,
 }
 
-impl Requests {
+impl DeltaRequests {
     /// Whether this node has asked `peer` for this block as a delta. Each request excuses one wrong block.
     pub(super) fn excuses(&mut self, peer: PeerId, task: TaskId, block: BlockIndex) -> bool {
         let place = self.sent.iter().position(|it| *it == (peer, task, block));
@@ -46,7 +46,7 @@ impl Requests {
 }
 
 /// Where a block lies, and what this node has of the base of its delta.
-pub(super) struct Plan {
+pub(super) struct DeltaPlan {
     base: Base,
     span: Range<u64>,
     /// The length of the block's version.
@@ -55,7 +55,7 @@ pub(super) struct Plan {
     stored: Option<TaskId>,
 }
 
-impl Plan {
+impl DeltaPlan {
     /// Returns `None` unless `header` names a block of the task's current version. Its length is ignored.
     pub(super) fn new(tasks: &Tasks, header: &BlockHeader, base: Base) -> Option<Self> {
         let meta = tasks.meta(header.task)?;
@@ -95,7 +95,7 @@ impl Plan {
 
 /// An upload whose receiver takes a delta.
 pub(super) struct DeltaUpload {
-    plan: Plan,
+    plan: DeltaPlan,
     header: BlockHeader,
     reach: DeltaScope,
 }
@@ -149,9 +149,9 @@ impl DeltaUpload {
         Ok(UploadOutcome::All { bytes, saved })
     }
 
-    fn versions(&self, context: &Context) -> Option<Stored> {
+    fn versions(&self, context: &Context) -> Option<BlockAndBase> {
         let (task, version) = (self.plan.stored?, self.plan.base.version);
-        Some(Stored {
+        Some(BlockAndBase {
             context: context.clone(),
             header: self.header,
             span: self.plan.span.clone(),
@@ -164,7 +164,7 @@ impl DeltaUpload {
 
 /// A block and its base in the store.
 #[derive(Clone)]
-struct Stored {
+struct BlockAndBase {
     context: Context,
     header: BlockHeader,
     span: Range<u64>,
@@ -174,7 +174,7 @@ struct Stored {
     base_length: u64,
 }
 
-impl Versions for Stored {
+impl Versions for BlockAndBase {
     fn length(&self) -> u64 {
         self.length
     }
@@ -261,7 +261,7 @@ impl Exchange {
             block,
             length: 0,
         };
-        let plan = Plan::new(tasks, &header, request.base)?;
+        let plan = DeltaPlan::new(tasks, &header, request.base)?;
         header.length = u32::try_from(plan.span.end - plan.span.start).ok()?;
         Some(DeltaUpload {
             plan,
@@ -279,7 +279,7 @@ mod tests {
     fn only_a_request_excuses_a_wrong_delta() {
         let [asked, other] = [1, 2].map(|byte| PeerId::from_bytes([byte; 32]));
         let (task, block) = (TaskId::from_bytes([3; 32]), BlockIndex(4));
-        let mut requests = Requests::default();
+        let mut requests = DeltaRequests::default();
         requests.note_sent(asked, task, block);
         let excused = [other, asked, asked].map(|peer| requests.excuses(peer, task, block));
         assert_eq!(excused, [false, true, false]);

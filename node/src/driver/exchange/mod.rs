@@ -55,7 +55,7 @@ pub(super) struct Exchange {
     sends: Sends,
     payments: Payments,
     peers: Peers,
-    delta_requests: deltas::Requests,
+    delta_requests: deltas::DeltaRequests,
 }
 
 impl Exchange {
@@ -65,7 +65,7 @@ impl Exchange {
             sends: Sends::default(),
             payments: Payments::new(),
             peers: Peers::default(),
-            delta_requests: deltas::Requests::default(),
+            delta_requests: deltas::DeltaRequests::default(),
         }
     }
 

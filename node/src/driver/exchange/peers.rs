@@ -21,13 +21,13 @@ const MAX_ISOLATION: Duration = Duration::from_hours(24);
 /// Traffic counters and isolation records by peer.
 #[derive(Default)]
 pub(in crate::driver) struct Peers {
-    counts: BTreeMap<PeerId, Counts>,
+    counts: BTreeMap<PeerId, PeerTraffic>,
     isolated: BTreeMap<PeerId, Isolated>,
 }
 
 /// Payload that passed between this node and one peer.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::driver) struct Counts {
+pub(in crate::driver) struct PeerTraffic {
     pub(in crate::driver) up: u64,
     pub(in crate::driver) down: u64,
 }
@@ -52,14 +52,14 @@ impl Peers {
         self.count(peer, |counts| counts.down += bytes);
     }
 
-    fn count(&mut self, peer: PeerId, add: impl FnOnce(&mut Counts)) {
+    fn count(&mut self, peer: PeerId, add: impl FnOnce(&mut PeerTraffic)) {
         if self.counts.len() < MAX_COUNTED || self.counts.contains_key(&peer) {
             add(self.counts.entry(peer).or_default());
         }
     }
 
     /// The traffic exchanged with a peer.
-    pub(in crate::driver) fn counts(&self, peer: &PeerId) -> Counts {
+    pub(in crate::driver) fn counts(&self, peer: &PeerId) -> PeerTraffic {
         self.counts.get(peer).copied().unwrap_or_default()
     }
 

@@ -24,7 +24,7 @@ use tracing::{debug, trace};
 
 use super::{Context, Exchange, Report};
 use crate::driver::tasks::Tasks;
-use crate::traces::Flow;
+use crate::traces::ByteRoute;
 
 /// No block joins a run of this length, because its task reads all blocks before the lane gets the first.
 const FULL_RUN_BYTES: u32 = 1024 * 1024;
@@ -40,14 +40,14 @@ pub(in crate::driver) struct SendKey {
 /// The uploads under way.
 #[derive(Default)]
 pub(in crate::driver) struct Sends {
-    running: BTreeMap<SendKey, Running>,
+    running: BTreeMap<SendKey, RunningUpload>,
     next: u64,
     /// The uploads that have no task yet.
-    gathered: Option<Run>,
+    gathered: Option<UploadBatch>,
 }
 
 /// Uploads of one file to one peer.
-struct Run {
+struct UploadBatch {
     of: (PeerId, TaskId),
     bytes: u32,
     uploads: FuturesUnordered<Abortable<BoxFuture<'static, EndedUpload>>>,
@@ -60,7 +60,7 @@ pub(in crate::driver) struct EndedUpload {
     pub(super) sent: UploadOutcome,
 }
 
-struct Running {
+struct RunningUpload {
     /// Distinguishes this upload from an earlier one of the same block, whose report may still be queued.
     turn: u64,
     abort: AbortHandle,
@@ -149,7 +149,9 @@ impl Exchange {
             tracker.handle_send_broken_off(now, key.to, &key.task, key.block);
             return;
         };
-        self.context.traces.note(now, key.task, Flow::To(key.to), 0);
+        self.context
+            .traces
+            .note(now, key.task, ByteRoute::To(key.to), 0);
         let context = self.context.clone();
         // Protect the task from eviction during the upload.
         let in_use = self.context.store.hold(key.task);
@@ -185,11 +187,11 @@ impl Exchange {
         });
         let (sending, abort) = abortable(sending);
         let of = (key.to, key.task);
-        let is_closed = |run: &Run| run.of != of || run.bytes >= FULL_RUN_BYTES;
+        let is_closed = |run: &UploadBatch| run.of != of || run.bytes >= FULL_RUN_BYTES;
         if self.sends.gathered.as_ref().is_some_and(is_closed) {
             self.start_uploads();
         }
-        let run = self.sends.gathered.get_or_insert_with(|| Run {
+        let run = self.sends.gathered.get_or_insert_with(|| UploadBatch {
             of,
             bytes: 0,
             uploads: FuturesUnordered::new(),
@@ -198,7 +200,7 @@ impl Exchange {
             .meta(key.task)
             .map_or(FULL_RUN_BYTES, |meta| meta.layout.block_bytes());
         run.uploads.push(sending);
-        let running = Running {
+        let running = RunningUpload {
             turn,
             abort,
             limited,
@@ -210,7 +212,7 @@ impl Exchange {
 
     /// Starts the uploads that were prepared.
     pub(in crate::driver) fn start_uploads(&mut self) {
-        let Some(Run { uploads, .. }) = self.sends.gathered.take() else {
+        let Some(UploadBatch { uploads, .. }) = self.sends.gathered.take() else {
             return;
         };
         let (context, count) = (self.context.clone(), uploads.len());
@@ -251,7 +253,7 @@ impl Exchange {
             self.peers.sent(key.to, bytes);
             self.context
                 .traces
-                .note(now, key.task, Flow::To(key.to), bytes);
+                .note(now, key.task, ByteRoute::To(key.to), bytes);
         }
         let SendKey { to, task, block } = key;
         match sent {

@@ -9,8 +9,8 @@ use dfnode_tracker::{Extent, Freshness, Meta, Need, Ruling, SourceFailure, Sourc
 
 use super::SourceReads;
 use super::requests::ReadKey;
-use crate::answers::{Content, LastConfirmation, has_own_rule};
-use crate::driver::context::Machines;
+use crate::answers::{ContentResponse, LastConfirmation, has_own_rule};
+use crate::driver::context::StateMachines;
 use crate::driver::tasks::Tasks;
 
 impl SourceReads {
@@ -18,7 +18,7 @@ impl SourceReads {
     pub(super) fn recall_refusals(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         task: TaskId,
     ) {
@@ -81,7 +81,7 @@ impl SourceReads {
     pub(super) fn note_head(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         key: ReadKey,
         head: &SourceHead,
@@ -91,7 +91,7 @@ impl SourceReads {
             && !read.is_pack
             && let Some(meta) = Meta::of(head, [0; 32])
         {
-            let content = Content {
+            let content = ContentResponse {
                 version: meta.version,
                 is_public: meta.public,
                 was_private: false,
@@ -105,7 +105,7 @@ impl SourceReads {
     pub(super) fn note_validated(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         key: ReadKey,
         is_public: bool,
@@ -113,7 +113,7 @@ impl SourceReads {
         if let Some(read) = self.running.get(&key)
             && let Extent::Validate { meta } = &read.extent
         {
-            let content = Content {
+            let content = ContentResponse {
                 version: meta.version,
                 is_public,
                 was_private: !meta.public,
@@ -126,10 +126,10 @@ impl SourceReads {
     pub(super) fn note_content(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         caller: CallerId,
-        mut content: Content,
+        mut content: ContentResponse,
     ) {
         let (answers, store) = (&self.context.answers, &self.context.store);
         let applicant = machines.access.applicant(caller);

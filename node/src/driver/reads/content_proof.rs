@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_api::access::Answer;
+use dfnode_api::access::AuthorizationAnswer;
 use dfnode_api::get::ContentName;
 use dfnode_base::ambient;
 use dfnode_source::ReadRequest;
@@ -63,23 +63,23 @@ pub(super) async fn ask(
     meta: &Meta,
     samples: Vec<Sample>,
     request: ReadRequest,
-) -> Answer {
+) -> AuthorizationAnswer {
     // Without a length there are no samples.
     if meta.layout.length().is_none() {
-        return Answer::Other;
+        return AuthorizationAnswer::Other;
     }
     for (block, range) in samples {
         let ours = match local_sample(context, task, meta, block, &range).await {
             Ok(ours) => ours,
-            Err(what) => return Answer::Failed(SourceFailure::Transient { what }),
+            Err(what) => return AuthorizationAnswer::Failed(SourceFailure::Transient { what }),
         };
         match context.source.fetch_sample(&request, range).await {
             Ok(theirs) if theirs == ours => {}
-            Ok(_) => return Answer::Other,
-            Err(failure) => return Answer::Failed(failure),
+            Ok(_) => return AuthorizationAnswer::Other,
+            Err(failure) => return AuthorizationAnswer::Failed(failure),
         }
     }
-    Answer::Same
+    AuthorizationAnswer::Same
 }
 
 fn is_small(meta: &Meta) -> bool {

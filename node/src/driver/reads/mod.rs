@@ -36,10 +36,10 @@ use self::requests::{Context, CutBlock, ExtentName, ReadEnd, ReadKey};
 use self::unanswered::UnansweredRead;
 use self::validation::SharedCheck;
 pub(super) use self::validation::ask;
-use super::context::Machines;
+use super::context::StateMachines;
 use super::tasks::{ArrivedBlock, Tasks, part_of};
 use crate::host_local;
-use crate::traces::Flow;
+use crate::traces::ByteRoute;
 
 /// From this number of reads on, the tracker saves signatures.
 const MANY_READS: usize = 64;
@@ -47,9 +47,9 @@ const MANY_READS: usize = 64;
 /// The reads under way, and on whose behalf each runs.
 pub(super) struct SourceReads {
     context: Context,
-    running: BTreeMap<ReadKey, Running>,
+    running: BTreeMap<ReadKey, RunningRead>,
     /// The reads that go on without a lease, at most one for each window.
-    feeding: BTreeMap<ReadKey, Running>,
+    feeding: BTreeMap<ReadKey, RunningRead>,
     /// The leases that wait for their task's reservation.
     deferred: BTreeMap<ReadKey, Lease>,
     /// Recent authorization requests, until a validation lease takes them.
@@ -63,7 +63,7 @@ pub(super) struct SourceReads {
     pub(super) has_peers: bool,
 }
 
-struct Running {
+struct RunningRead {
     /// Stops the read when this is dropped.
     _stop: DropGuard,
     caller: CallerId,
@@ -113,12 +113,12 @@ impl SourceReads {
     pub(super) fn start(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         task: TaskId,
         lease: Lease,
     ) {
-        let Machines { tracker, access } = machines;
+        let StateMachines { tracker, access } = machines;
         let key = ReadKey {
             task,
             lease: lease.id,
@@ -145,7 +145,7 @@ impl SourceReads {
         debug!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
         self.context
             .traces
-            .note(now, task, Flow::Source(lease.id), 0);
+            .note(now, task, ByteRoute::Source(lease.id), 0);
         self.context.stats.source_reads.add(1);
         let paced = self
             .paced
@@ -190,7 +190,7 @@ impl SourceReads {
         }
         let (context, intake) = (self.context.clone(), Arc::clone(&self.intake));
         let stop = CancellationToken::new();
-        let running = Running {
+        let running = RunningRead {
             _stop: stop.clone().drop_guard(),
             caller,
             asked: claim.map_or_else(Instant::now, Claim::began),
@@ -266,7 +266,7 @@ impl SourceReads {
     pub(super) fn review_callers(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         task: TaskId,
     ) {
@@ -286,7 +286,7 @@ impl SourceReads {
     pub(super) fn handle_report(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         report: Report,
     ) -> Option<SourceNotice> {
@@ -394,8 +394,8 @@ impl SourceReads {
     }
 
     /// Restarts a read on behalf of another caller, if any.
-    fn restart(&mut self, now: Now, machines: &mut Machines, tasks: &Tasks, key: ReadKey) {
-        if let Some(Running { extent, .. }) = self.running.remove(&key) {
+    fn restart(&mut self, now: Now, machines: &mut StateMachines, tasks: &Tasks, key: ReadKey) {
+        if let Some(RunningRead { extent, .. }) = self.running.remove(&key) {
             self.start(
                 now,
                 machines,
@@ -413,7 +413,7 @@ impl SourceReads {
     fn handle_head(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         key: ReadKey,
         mut head: SourceHead,
@@ -440,7 +440,7 @@ impl SourceReads {
     fn handle_block(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &mut Tasks,
         key: ReadKey,
         cut: CutBlock,
@@ -455,7 +455,7 @@ impl SourceReads {
         if let Some(rest) = &mut running.rest {
             rest.start = cut.block.0.saturating_add(1);
         }
-        let (flow, length) = (Flow::Source(key.lease), cut.bytes.len() as u64);
+        let (flow, length) = (ByteRoute::Source(key.lease), cut.bytes.len() as u64);
         if !running.is_pack {
             self.context.stats.from_source.add(length);
         }
@@ -492,13 +492,13 @@ impl SourceReads {
     fn handle_end(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         tasks: &Tasks,
         ReadKey { task, lease }: ReadKey,
-        Running { caller, extent, .. }: Running,
+        RunningRead { caller, extent, .. }: RunningRead,
         end: ReadEnd,
     ) -> Option<SourceNotice> {
-        let Machines { tracker, access } = machines;
+        let StateMachines { tracker, access } = machines;
         self.context
             .traces
             .note_end(now, task, lease, end.as_ref().err());

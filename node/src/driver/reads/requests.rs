@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_api::access::{Answer, CallerId};
+use dfnode_api::access::{AuthorizationAnswer, CallerId};
 use dfnode_gossip::Now;
 use dfnode_tracker::{
     BlockDigest, BlockIndex, Extent, Freshness, ReadPlan, SourceFailure, SourceHead, TaskId,
@@ -11,7 +11,7 @@ use dfnode_tracker::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::answers::Content;
+use crate::answers::ContentResponse;
 
 pub(super) type Context = crate::driver::context::Context<Report>;
 
@@ -35,7 +35,10 @@ pub(in crate::driver) enum Report {
     /// The source has given a read the version that it asked about. `Unchanged` follows.
     Validated { key: ReadKey, is_public: bool },
     /// An authorization request has got content. Its `Answer` follows.
-    Given { caller: CallerId, content: Content },
+    Given {
+        caller: CallerId,
+        content: ContentResponse,
+    },
     /// The source redirects a read that other hosts would share to a host-local URL.
     IsLocal { key: ReadKey },
     /// The response varies on the headers of the caller whose request the read uses.
@@ -60,7 +63,7 @@ pub(in crate::driver) enum Report {
     Answer {
         caller: CallerId,
         version: VersionId,
-        answer: Answer,
+        answer: AuthorizationAnswer,
     },
 }
 

@@ -12,7 +12,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::SourceReads;
 use super::requests::Report;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::driver::tasks::Tasks;
 
 /// After this long without a response, the source is also asked on behalf of a caller without headers.
@@ -31,7 +31,7 @@ impl SourceReads {
     pub(in crate::driver) fn compare_unanswered(
         &mut self,
         now: Now,
-        machines: &Machines,
+        machines: &StateMachines,
         tasks: &Tasks,
     ) {
         for (&key, read) in &mut self.running {

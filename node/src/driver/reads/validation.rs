@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dfnode_api::access::{Access, Answer, Applicant, CallerId};
+use dfnode_api::access::{Access, AuthorizationAnswer, CallerAccess, CallerId};
 use dfnode_api::get::{ContentName, SourcePolicy};
 use dfnode_gossip::Now;
 use dfnode_source::{Confirmed, HeadAt, ReadRequest, SourceEvent, is_web};
@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{Report, SourceReads, content_proof};
-use crate::answers::Content;
-use crate::driver::context::{DriverContext, Machines};
+use crate::answers::ContentResponse;
+use crate::driver::context::{DriverContext, StateMachines};
 use crate::host_local::strip_host_marker;
 
 /// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
@@ -149,7 +149,7 @@ impl SourceReads {
                 let is_local = strip_host_marker(&fetch.tag).is_some();
                 let is_public = public.load(Ordering::Relaxed)
                     && (is_local || !context.here.is_any_here(&redirects).await);
-                let given = Content {
+                let given = ContentResponse {
                     version,
                     is_public,
                     was_private: !was_public,
@@ -176,8 +176,8 @@ impl SourceReads {
                 })
             };
             let answer = answer_of(event);
-            if matches!(answer, Answer::Other) && !may_vary {
-                report(Answer::Newer).await;
+            if matches!(answer, AuthorizationAnswer::Other) && !may_vary {
+                report(AuthorizationAnswer::Newer).await;
                 sleep(FOLLOW_TIMEOUT).await;
             }
             report(answer).await;
@@ -188,7 +188,7 @@ impl SourceReads {
     pub(in crate::driver) fn ask_for_proof(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         caller: CallerId,
         meta: Meta,
     ) {
@@ -220,7 +220,7 @@ impl SourceReads {
     /// Asks a caller's authority for one byte, because nobody has begun to read the content. If it responds first, the
     /// cluster is waiting for another authority.
     pub(in crate::driver) fn try_own_authority(&mut self, access: &Access, caller: CallerId) {
-        let Some(Applicant { request, .. }) = access.applicant(caller) else {
+        let Some(CallerAccess { request, .. }) = access.applicant(caller) else {
             return;
         };
         let own = request.content.as_ref().map(ContentName::version);
@@ -254,7 +254,10 @@ impl SourceReads {
 }
 
 /// Sends a validation request to learn whether the source would give that version to this caller.
-pub(in crate::driver) async fn ask(context: &DriverContext, request: ReadRequest) -> Answer {
+pub(in crate::driver) async fn ask(
+    context: &DriverContext,
+    request: ReadRequest,
+) -> AuthorizationAnswer {
     answer_of(context.source.fetch(request).next().await)
 }
 
@@ -270,17 +273,21 @@ fn validation_of(event: &SourceEvent) -> Option<Validation> {
 }
 
 /// Interprets the first event of a response for the caller's authorization.
-fn answer_of(event: Option<SourceEvent>) -> Answer {
+fn answer_of(event: Option<SourceEvent>) -> AuthorizationAnswer {
     match event {
         Some(
             SourceEvent::Head(HeadAt { is_chosen, .. })
             | SourceEvent::Unchanged(Confirmed { is_chosen, .. }),
-        ) if is_chosen => Answer::Varies,
-        Some(SourceEvent::Unchanged(_) | SourceEvent::End(Ok(_))) => Answer::Same,
-        Some(SourceEvent::Head(_) | SourceEvent::End(Err(SourceFailure::Changed))) => Answer::Other,
-        Some(SourceEvent::End(Err(failure))) => Answer::Failed(failure),
-        Some(SourceEvent::Bytes(_)) | None => Answer::Failed(SourceFailure::Transient {
-            what: "the answer broke off".to_owned(),
-        }),
+        ) if is_chosen => AuthorizationAnswer::Varies,
+        Some(SourceEvent::Unchanged(_) | SourceEvent::End(Ok(_))) => AuthorizationAnswer::Same,
+        Some(SourceEvent::Head(_) | SourceEvent::End(Err(SourceFailure::Changed))) => {
+            AuthorizationAnswer::Other
+        }
+        Some(SourceEvent::End(Err(failure))) => AuthorizationAnswer::Failed(failure),
+        Some(SourceEvent::Bytes(_)) | None => {
+            AuthorizationAnswer::Failed(SourceFailure::Transient {
+                what: "the answer broke off".to_owned(),
+            })
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Enters a caller's verified file as the content of its task.
 
-use dfnode_api::access::{Credential, task_of};
+use dfnode_api::access::{CredentialHash, task_of};
 use dfnode_api::get::Fetch;
 use dfnode_api::names::TaskUrl;
 use dfnode_gossip::Now;
@@ -11,14 +11,14 @@ use dfnode_tracker::Meta;
 
 use super::Tasks;
 use crate::adoption::{Adoption, Proof};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Leaves the task as a restart would find it after a download into that file.
     pub(in crate::driver) fn adopt(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         Adoption {
             request,
             uid,
@@ -32,7 +32,7 @@ impl Tasks {
         if self.has_callers(task) || is_evicted || store.is_kept(task) {
             return Err(Refusal::Busy);
         }
-        let is_secret = Credential::of(&request, &context.credential_key).is_secret();
+        let is_secret = CredentialHash::of(&request, &context.credential_key).is_secret();
         let stored = match proof {
             Proof::Source(..) if store.has_all(task) => return Err(Refusal::Cached),
             Proof::Source(mut meta, file) => {

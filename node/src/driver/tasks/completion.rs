@@ -9,7 +9,7 @@ use tracing::{debug, warn};
 
 use super::entry::{Completion, EarlyHash, Entry, FileState};
 use super::{Context, Report, Tasks, same_kind};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Whether the tracker is investigating a digest mismatch.
@@ -59,7 +59,7 @@ impl Tasks {
     pub(in crate::driver) fn handle_complete(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) {
         // The store may have rejected the last block since the event was queued.
@@ -82,7 +82,7 @@ impl Tasks {
     }
 
     /// Checks the expected whole-file digests in the background. Completes immediately if there are none to compute.
-    pub(super) fn check_whole(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+    pub(super) fn check_whole(&mut self, now: Now, machines: &mut StateMachines, task: TaskId) {
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };
@@ -112,7 +112,7 @@ impl Tasks {
     pub(super) fn handle_checked(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         version: VersionId,
         found: Result<Vec<Digest>, String>,
@@ -153,7 +153,7 @@ impl Tasks {
         }
     }
 
-    pub(super) fn found_whole(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+    pub(super) fn found_whole(&mut self, now: Now, machines: &mut StateMachines, task: TaskId) {
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };

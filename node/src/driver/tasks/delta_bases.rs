@@ -24,7 +24,7 @@ use url::{Position, Url};
 
 use super::Tasks;
 use super::entry::Entry;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 /// After this many deltas that did not give their block, a download asks for no more.
 const MAX_FAILED_DELTAS: u32 = 32;
@@ -74,7 +74,7 @@ pub(super) fn has_deltas(meta: &Meta) -> bool {
 
 impl Tasks {
     /// Chooses a task's base again, after a change of its callers, version or file.
-    pub(super) fn choose_base(&mut self, now: Now, machines: &Machines, task: TaskId) {
+    pub(super) fn choose_base(&mut self, now: Now, machines: &StateMachines, task: TaskId) {
         let best = self.best_base(now, machines, task);
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
@@ -101,7 +101,7 @@ impl Tasks {
     fn best_base(
         &self,
         now: Now,
-        machines: &Machines,
+        machines: &StateMachines,
         task: TaskId,
     ) -> Option<(Base, TaskSummary)> {
         let entry = self.entries.get(&task)?;

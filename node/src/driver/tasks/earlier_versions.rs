@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::Tasks;
 use super::entry::Entry;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Records in the store when the source last confirmed the task's version.
@@ -51,7 +51,7 @@ impl Tasks {
     pub(in crate::driver) fn handle_restarted(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) {
         let entry = self.entries.get(&task).filter(|entry| !entry.is_content());
@@ -69,7 +69,7 @@ impl Tasks {
     }
 
     /// Moves the version of `task` to its own id, if it is whole. It replaces the earlier ones that have no hold.
-    pub(super) fn set_aside(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+    pub(super) fn set_aside(&mut self, now: Now, machines: &mut StateMachines, task: TaskId) {
         let context = self.context.clone();
         let Some(current) = context.store.summary(task).filter(TaskSummary::is_whole) else {
             return;
@@ -94,7 +94,7 @@ impl Tasks {
     pub(in crate::driver) fn offer_version(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         version: VersionId,
     ) -> bool {
@@ -143,7 +143,7 @@ impl Tasks {
     pub(in crate::driver) fn retire_earlier(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) {
         if !self.is_complete(task) {
@@ -157,7 +157,12 @@ impl Tasks {
     }
 
     /// Removes the unneeded versions of `task`. Returns the bytes freed.
-    pub(super) fn drop_earlier(&mut self, now: Now, machines: &mut Machines, task: TaskId) -> u64 {
+    pub(super) fn drop_earlier(
+        &mut self,
+        now: Now,
+        machines: &mut StateMachines,
+        task: TaskId,
+    ) -> u64 {
         let mut freed = 0;
         for id in self.unneeded(task) {
             freed += self.context.store.remove(id);
@@ -171,7 +176,7 @@ impl Tasks {
     pub(super) fn withdraw_if_denied(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         failure: &TaskFailure,
     ) {
@@ -215,7 +220,12 @@ impl Tasks {
     }
 
     /// Makes the version of `file` public that the source has [last given](crate::answers) without credentials.
-    pub(in crate::driver) fn publish(&mut self, now: Now, machines: &mut Machines, file: TaskId) {
+    pub(in crate::driver) fn publish(
+        &mut self,
+        now: Now,
+        machines: &mut StateMachines,
+        file: TaskId,
+    ) {
         let Some(version) = self.context.answers.public_version(file) else {
             return;
         };
@@ -236,7 +246,7 @@ impl Tasks {
     }
 
     /// Makes a public version private, and withdraws all grants for it.
-    fn make_private(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+    fn make_private(&mut self, now: Now, machines: &mut StateMachines, task: TaskId) {
         let Some(entry) = self.entries.get_mut(&task).filter(|it| it.is_public()) else {
             return;
         };
@@ -247,7 +257,7 @@ impl Tasks {
         entry.close_file();
         warn!(url = %self.url(task), task = %task.short(), "the source refuses a pinned file; keeping it only for clients that the source authorizes, until it gives the file without credentials again");
         self.stopped.push_back(task);
-        let Machines { tracker, access } = machines;
+        let StateMachines { tracker, access } = machines;
         access.restart(task);
         access.restore(task, true, &BTreeSet::new());
         let version = stored.meta.version;

@@ -7,14 +7,14 @@ use tracing::debug;
 
 use super::entry::{Completion, Entry, FileState};
 use super::{Tasks, same_kind};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Handles a task that the tracker reports as failed.
     pub(in crate::driver) fn handle_failed(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         failure: &TaskFailure,
     ) {
@@ -74,7 +74,7 @@ impl Tasks {
     pub(in crate::driver) fn fail_writing(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         error: GetError,
     ) {
@@ -99,7 +99,7 @@ impl Tasks {
     pub(super) fn fail_for_lack_of_space(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         error: GetError,
     ) {
@@ -112,7 +112,7 @@ impl Tasks {
     pub(super) fn fail_task(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         error: GetError,
     ) {
@@ -122,7 +122,7 @@ impl Tasks {
     fn give_up(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         error: GetError,
         space_needed: Option<u64>,

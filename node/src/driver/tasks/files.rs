@@ -17,8 +17,8 @@ use tracing::{debug, warn};
 
 use super::entry::{Completion, FileState};
 use super::{Context, EarlyBlocks, ReadableVersion, Report, ReservedFile, Tasks, part_of, wanted};
-use crate::driver::context::Machines;
-use crate::traces::Flow;
+use crate::driver::context::StateMachines;
+use crate::traces::ByteRoute;
 
 /// A block that was received and hashed.
 pub(in crate::driver) struct ArrivedBlock {
@@ -46,7 +46,7 @@ impl Tasks {
     pub(in crate::driver) fn handle_meta(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         meta: Meta,
     ) -> VersionChange {
@@ -85,7 +85,12 @@ impl Tasks {
     }
 
     /// Reserves space for a task whose version is known, unless that is done or in progress.
-    pub(in crate::driver) fn ensure_file(&mut self, now: Now, machines: &Machines, task: TaskId) {
+    pub(in crate::driver) fn ensure_file(
+        &mut self,
+        now: Now,
+        machines: &StateMachines,
+        task: TaskId,
+    ) {
         let validated_at_ms = self.confirmed_at(now, &machines.tracker, task);
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
@@ -182,7 +187,7 @@ impl Tasks {
     pub(super) fn handle_reserved(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         meta: &Meta,
         file: Result<ReservedFile, ReserveError>,
@@ -303,7 +308,7 @@ impl Tasks {
             self.context.stats.from_peers.add(length);
             self.context
                 .traces
-                .note(now, task, Flow::From(peer), length);
+                .note(now, task, ByteRoute::From(peer), length);
             // What a job has brought must wait for its first use.
             if is_new_peer && !entry.requests.values().any(|it| it.is_background()) {
                 self.context.store.note_copied(task);

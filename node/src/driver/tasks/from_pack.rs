@@ -6,7 +6,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 
 use super::Tasks;
 use crate::callbacks::unpacker::Unpacked;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Returns `None` if the file must stay in its pack, because its task is in use. Otherwise the task has a later
@@ -14,7 +14,7 @@ impl Tasks {
     pub(in crate::driver) fn enter_unpacked(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         file: Unpacked,
     ) -> Option<()> {
         let Unpacked {
@@ -26,7 +26,7 @@ impl Tasks {
         } = file;
         let (context, version) = (self.context.clone(), meta.version);
         let (store, clock) = (&context.store, context.store.clock());
-        let inherit = |machines: &mut Machines| {
+        let inherit = |machines: &mut StateMachines| {
             if let Some(from) = from {
                 machines.access.inherit(from, (task, version));
             }
@@ -89,7 +89,7 @@ impl Tasks {
     }
 
     /// Takes the loose files out of memory that are too many or too old.
-    pub(in crate::driver) fn release_loose(&mut self, now: Now, machines: &mut Machines) {
+    pub(in crate::driver) fn release_loose(&mut self, now: Now, machines: &mut StateMachines) {
         for task in self.context.store.take_surplus_loose() {
             self.context.store.release_loose(task);
             self.forget(now, machines, task);

@@ -43,7 +43,7 @@ use self::entry::{Entry, FileState};
 pub(super) use self::files::{ArrivedBlock, VersionChange};
 pub(super) use self::state::{ReadableVersion, TaskState};
 use self::superseded::Superseded;
-use super::context::Machines;
+use super::context::StateMachines;
 
 type Context = super::context::Context<Report>;
 
@@ -119,7 +119,7 @@ impl Tasks {
         self.stopped.pop_front()
     }
 
-    pub(super) fn handle_report(&mut self, now: Now, machines: &mut Machines, report: Report) {
+    pub(super) fn handle_report(&mut self, now: Now, machines: &mut StateMachines, report: Report) {
         match report {
             Report::Reserved { task, meta, file } => {
                 self.handle_reserved(now, machines, task, &meta, file);
@@ -144,7 +144,7 @@ impl Tasks {
     pub(super) fn enter(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         caller: CallerId,
         request: Arc<Fetch>,
     ) -> watch::Receiver<TaskState> {
@@ -180,7 +180,7 @@ impl Tasks {
     pub(super) fn enter_replica(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         caller: CallerId,
         request: Arc<Fetch>,
     ) -> watch::Receiver<TaskState> {
@@ -190,7 +190,7 @@ impl Tasks {
     }
 
     /// Removes a caller's request. After the last one, the task may be evicted.
-    pub(super) fn leave(&mut self, now: Now, machines: &mut Machines, caller: CallerId) {
+    pub(super) fn leave(&mut self, now: Now, machines: &mut StateMachines, caller: CallerId) {
         let task = caller.task;
         let Some(entry) = self.entries.get_mut(&task) else {
             return machines.tracker.set_background(now, &task, false);

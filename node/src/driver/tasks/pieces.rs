@@ -8,7 +8,7 @@ use dfnode_tracker::{BlockIndex, PieceIndex, TaskId, Tracker as _};
 
 use super::Tasks;
 use super::suppliers::Suppliers;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::telemetry::pieces::{MAX_LISTED, NextPull, Piece, PieceList};
 
 impl Tasks {
@@ -16,7 +16,7 @@ impl Tasks {
     pub(in crate::driver) fn pieces(
         &self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         first: u32,
     ) -> Option<Confidential<PieceList>> {

@@ -10,7 +10,7 @@ use tracing::{debug, info};
 
 use super::Tasks;
 use super::entry::{Completion, Entry};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Whether this node has the task or an earlier version of it.
@@ -28,7 +28,7 @@ impl Tasks {
     pub(in crate::driver) fn remove(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) -> u64 {
         if self.context.store.is_held(task) {
@@ -37,7 +37,7 @@ impl Tasks {
         self.remove_even_if_held(now, machines, task)
     }
 
-    fn remove_even_if_held(&mut self, now: Now, machines: &mut Machines, task: TaskId) -> u64 {
+    fn remove_even_if_held(&mut self, now: Now, machines: &mut StateMachines, task: TaskId) -> u64 {
         let mut freed = self.drop_earlier(now, machines, task);
         freed += self.drop_superseded(now, machines, task);
         if !self.has_callers(task) {
@@ -61,7 +61,7 @@ impl Tasks {
     pub(in crate::driver) fn remove_remnant(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) {
         let Some(stored) = self.context.store.summary(task) else {
@@ -80,7 +80,7 @@ impl Tasks {
     pub(in crate::driver) fn handle_evicted(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) {
         let url = self.known_url(task).map(tracing::field::display);
@@ -95,7 +95,7 @@ impl Tasks {
     }
 
     /// Drops the state of a task that has left the store.
-    pub(super) fn forget(&mut self, now: Now, machines: &mut Machines, task: TaskId) {
+    pub(super) fn forget(&mut self, now: Now, machines: &mut StateMachines, task: TaskId) {
         self.stopped.push_back(task);
         machines.tracker.forget(now, &task);
         if let Some(entry) = self.entries.get_mut(&task) {
@@ -113,7 +113,7 @@ impl Tasks {
     pub(in crate::driver) fn offer(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         file: HashedFile,
     ) -> Result<(), OfferError> {
         let (task, context) = (file.task(), self.context.clone());
@@ -137,7 +137,7 @@ impl Tasks {
     pub(in crate::driver) fn restore(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         stored: StoredTask,
     ) {
         let StoredTask {

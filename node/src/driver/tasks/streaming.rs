@@ -10,7 +10,7 @@ use dfnode_tracker::TaskId;
 use super::Tasks;
 use super::early_blocks::{EarlyBlocks, MAX_ADOPTED_BYTES};
 use super::entry::{Completion, FileState};
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::driver::memory_windows::OpenWindow;
 
 impl Tasks {
@@ -74,7 +74,7 @@ impl Tasks {
     pub(super) fn stream_instead(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         error: &GetError,
     ) -> bool {

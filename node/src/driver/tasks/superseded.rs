@@ -10,7 +10,7 @@ use dfnode_tracker::TaskId;
 use super::Tasks;
 use super::delta_bases::has_deltas;
 use super::earlier_versions::local_id;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 
 /// A superseded version stays for this long after its successor has arrived, or a peer has asked for a delta.
 const KEEP_TIME: Duration = Duration::from_mins(5);
@@ -43,7 +43,7 @@ impl Tasks {
     pub(super) fn supersede(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
         stored: TaskId,
     ) {
@@ -71,7 +71,7 @@ impl Tasks {
     pub(super) fn drop_superseded(
         &mut self,
         now: Now,
-        machines: &mut Machines,
+        machines: &mut StateMachines,
         task: TaskId,
     ) -> u64 {
         let id = self.superseded_of(task);

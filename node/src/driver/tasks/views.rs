@@ -11,7 +11,7 @@ use dfnode_tracker::{TaskId, WaitReason};
 use url::Url;
 
 use super::Tasks;
-use crate::driver::context::Machines;
+use crate::driver::context::StateMachines;
 use crate::telemetry::display_names::shorten;
 
 /// Tasks are listed in pages, because a list of all would stall the loop and take much memory.
@@ -39,7 +39,7 @@ impl Tasks {
     /// Lists up to `count` tasks that `who` may see: those in use first, then the most recently used.
     pub(in crate::driver) fn newest(
         &self,
-        machines: &Machines,
+        machines: &StateMachines,
         who: Principal,
         count: usize,
     ) -> Vec<TaskId> {
@@ -71,7 +71,7 @@ impl Tasks {
 
     pub(in crate::driver) fn view(
         &self,
-        machines: &Machines,
+        machines: &StateMachines,
         task: TaskId,
         waiting_for: Option<WaitReason>,
     ) -> Option<Confidential<TaskView>> {

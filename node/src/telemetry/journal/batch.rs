@@ -20,7 +20,7 @@ use url::Url;
 
 use super::record::{Record, Request};
 use super::sum::Sum;
-use super::{Journal, Readings, recent_rates};
+use super::{Journal, RateSamples, recent_rates};
 
 /// The limit on batches. Those that tell least are forgotten first.
 const MAX_BATCHES: usize = 128;
@@ -110,7 +110,7 @@ pub(super) struct Batch {
     has_packs: bool,
     has_read: bool,
     troubled: Option<Record>,
-    readings: Arc<Mutex<Readings>>,
+    readings: Arc<Mutex<RateSamples>>,
 }
 
 #[derive(Debug)]
@@ -328,7 +328,7 @@ impl Batch {
             has_packs: false,
             has_read: false,
             troubled: None,
-            readings: Arc::new(Mutex::new(Readings::new())),
+            readings: Arc::new(Mutex::new(RateSamples::new())),
         }
     }
 

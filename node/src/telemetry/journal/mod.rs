@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dfnode_api::get::{
-    Caller, Download, DownloadResult, Fetch, GetError, Outcome, WaitReason, Watch,
+    Caller, Download, DownloadObserver, DownloadResult, Fetch, GetError, Outcome, WaitReason,
 };
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::{Clock, unix_millis};
@@ -44,7 +44,7 @@ pub struct Journal(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     last_number: u64,
-    running: BTreeMap<u64, Arc<Running>>,
+    running: BTreeMap<u64, Arc<RunningDownload>>,
     /// The oldest first.
     ended: VecDeque<Record>,
     in_batches: VecDeque<Record>,
@@ -55,22 +55,22 @@ struct State {
 }
 
 #[derive(Debug)]
-struct Running {
-    watch: Watch,
+struct RunningDownload {
+    watch: DownloadObserver,
     began_unix_ms: u64,
     request: Mutex<Request>,
     /// Its pack, once the node has checked that.
     pack: Mutex<Weak<Pack>>,
-    readings: Mutex<Readings>,
+    readings: Mutex<RateSamples>,
     /// When its bytes were first seen to have this count.
     gained: Mutex<(Now, [u64; 3])>,
 }
 
 /// Two readings of a download's bytes, the older first.
 #[derive(Debug, Clone)]
-struct Readings([(Now, [u64; 3]); 2]);
+struct RateSamples([(Now, [u64; 3]); 2]);
 
-impl Readings {
+impl RateSamples {
     fn new() -> Self {
         Self([(Clock::now(), [0; 3]); 2])
     }
@@ -95,10 +95,15 @@ pub struct Snapshot {
 
 /// Names a running download.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Ticket(u64);
+pub(crate) struct DownloadTicket(u64);
 
 impl Journal {
-    pub(crate) fn begin(&self, caller: Caller, request: &Fetch, download: &Download) -> Ticket {
+    pub(crate) fn begin(
+        &self,
+        caller: Caller,
+        request: &Fetch,
+        download: &Download,
+    ) -> DownloadTicket {
         let audience = if is_web(&request.url) {
             Audience::of_request(request, caller.uid)
         } else {
@@ -109,40 +114,40 @@ impl Journal {
     }
 
     /// Like [`Self::begin`], for a job's copy. Its name is private until it is [published](Self::publish).
-    pub(crate) fn begin_copy(&self, request: &Fetch, download: &Download) -> Ticket {
+    pub(crate) fn begin_copy(&self, request: &Fetch, download: &Download) -> DownloadTicket {
         let mut noted = Request::of(Caller::REMOTE, request, Audience::OPERATORS);
         noted.is_copy = true;
         self.insert(noted, request, download)
     }
 
     /// Shows the name of a running download to everybody.
-    pub(crate) fn publish(&self, ticket: Ticket) {
+    pub(crate) fn publish(&self, ticket: DownloadTicket) {
         if let Some(running) = self.0.lock().running.get(&ticket.0) {
             running.request.lock().url.set_audience(Audience::Everybody);
         }
     }
 
-    fn insert(&self, mut noted: Request, request: &Fetch, download: &Download) -> Ticket {
+    fn insert(&self, mut noted: Request, request: &Fetch, download: &Download) -> DownloadTicket {
         let (watch, mut state) = (download.watch(), self.0.lock());
         noted.batch = request
             .batch()
             .filter(|it| state.batches.admits(*it, &noted));
-        let running = Running {
+        let running = RunningDownload {
             watch,
             began_unix_ms: unix_millis(),
             request: Mutex::new(noted),
             pack: Mutex::default(),
-            readings: Mutex::new(Readings::new()),
+            readings: Mutex::new(RateSamples::new()),
             gained: Mutex::new((Clock::now(), [0; 3])),
         };
         state.last_number += 1;
         let number = state.last_number;
         state.running.insert(number, Arc::new(running));
-        Ticket(number)
+        DownloadTicket(number)
     }
 
     /// Notes the request for a store, a hub or a file, once the node has given it its credentials.
-    pub(crate) fn prepared(&self, ticket: Ticket, request: &Fetch) {
+    pub(crate) fn prepared(&self, ticket: DownloadTicket, request: &Fetch) {
         let state = &mut *self.0.lock();
         if let Some(running) = state.running.get(&ticket.0) {
             let mut noted = running.request.lock();
@@ -156,7 +161,7 @@ impl Journal {
         }
     }
 
-    pub(crate) fn end(&self, ticket: Ticket, ending: &DownloadResult) {
+    pub(crate) fn end(&self, ticket: DownloadTicket, ending: &DownloadResult) {
         let state = &mut *self.0.lock();
         let Some(running) = state.running.remove(&ticket.0) else {
             return;
@@ -275,7 +280,7 @@ fn running_records(state: MutexGuard<'_, State>) -> impl Iterator<Item = Record>
     running.into_iter().filter_map(|running| running.look())
 }
 
-impl Running {
+impl RunningDownload {
     fn record(&self, ending: &DownloadResult) -> Record {
         let summary = &ending.summary;
         let mut request = self.request.lock().clone();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_api::get::{Caller, Fetch, GetError, Outcome, SourcePolicy, WaitReason, Waits};
+use dfnode_api::get::{Caller, Fetch, GetError, Outcome, SourcePolicy, WaitHistory, WaitReason};
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::principal::Principal;
 use dfnode_source::Redacted;
@@ -88,7 +88,7 @@ pub struct Record {
     /// For how long it has made no progress, once that is [`STALLED_AFTER`](super::STALLED_AFTER) or more.
     pub stalled_for: Option<Duration>,
     /// What it has waited for, and its errors.
-    pub(super) waits: Waits,
+    pub(super) waits: WaitHistory,
 }
 
 impl Record {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_api::get::{Outcome, WaitReason, Waits};
+use dfnode_api::get::{Outcome, WaitHistory, WaitReason};
 use dfnode_base::ambient::unix_millis;
 
 use super::rate;
@@ -19,7 +19,7 @@ pub(super) struct Sum {
     pub(super) bytes: [u64; 3],
     from_parent: u64,
     peers: u32,
-    waits: Waits,
+    waits: WaitHistory,
     /// What each running download waits for.
     reasons: Vec<WaitReason>,
     /// The recent rates of the running downloads.

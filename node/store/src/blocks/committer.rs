@@ -32,7 +32,7 @@ pub(crate) const MAX_DEFERRED: usize = 1024;
 
 /// Collects the work for the next commit.
 pub(crate) struct Committer {
-    work: Mutex<PendingCommit>,
+    work: Mutex<CommitBacklog>,
     /// Fresh files that lack only their sync, by generation and thus by age. Never locked together with `work`.
     deferred: Mutex<BTreeMap<u64, Arc<Entry>>>,
     wake: Condvar,
@@ -43,7 +43,7 @@ pub(crate) struct Committer {
 pub(crate) type LastCommit = (u64, Result<(), ErrorKind>);
 
 #[derive(Default)]
-struct PendingCommit {
+struct CommitBacklog {
     /// Keyed by generation, so that a late write to a removed version cannot displace its successor.
     dirty: BTreeMap<u64, Arc<Entry>>,
     removals: Vec<TaskId>,
@@ -53,7 +53,7 @@ struct PendingCommit {
     stop: bool,
 }
 
-impl PendingCommit {
+impl CommitBacklog {
     const fn is_requested(&self) -> bool {
         self.stop || self.asked > self.begun
     }
@@ -70,14 +70,14 @@ impl PendingCommit {
 impl Committer {
     pub(crate) fn new() -> Self {
         Self {
-            work: Mutex::new(PendingCommit::default()),
+            work: Mutex::new(CommitBacklog::default()),
             deferred: Mutex::default(),
             wake: Condvar::new(),
             served: watch::Sender::new((0, Ok(()))),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, PendingCommit> {
+    fn lock(&self) -> MutexGuard<'_, CommitBacklog> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -91,7 +91,7 @@ impl Committer {
     }
 
     /// Adds the deferred files that are due to `work`.
-    fn take_due(&self, work: &mut PendingCommit) {
+    fn take_due(&self, work: &mut CommitBacklog) {
         let mut deferred = self.deferred();
         let excess = deferred.len().saturating_sub(MAX_DEFERRED);
         for entry in deferred.values().take(excess) {
@@ -135,7 +135,7 @@ impl Committer {
     }
 
     /// Returns the work for the next commit. There may be none while files are deferred.
-    fn wait(&self) -> PendingCommit {
+    fn wait(&self) -> CommitBacklog {
         let may_sleep = self.deferred().is_empty();
         let mut work = self
             .wake
@@ -151,17 +151,17 @@ impl Committer {
         let (asked, stop) = (work.asked, work.stop);
         std::mem::replace(
             &mut *work,
-            PendingCommit {
+            CommitBacklog {
                 asked,
                 begun: asked,
                 stop,
-                ..PendingCommit::default()
+                ..CommitBacklog::default()
             },
         )
     }
 
     /// Requeues the work of a failed commit and waits for the retry. Returns `false` if the store is stopping.
-    fn postpone(&self, left: PendingCommit) -> bool {
+    fn postpone(&self, left: CommitBacklog) -> bool {
         let mut work = self.lock();
         let newer = std::mem::take(&mut work.removals);
         work.removals = left.removals;
@@ -217,7 +217,7 @@ pub(crate) fn run(inner: &Inner) {
     }
 }
 
-fn commit(inner: &Inner, work: &PendingCommit) -> io::Result<()> {
+fn commit(inner: &Inner, work: &CommitBacklog) -> io::Result<()> {
     simulated::check_write(0)?;
     inner.clock.save(&inner.folder);
     let mut taken = Vec::new();

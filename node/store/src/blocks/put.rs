@@ -8,9 +8,9 @@ use dfnode_tracker::{BlockDigest, BlockIndex, DiskLimit, SignedBatch, TaskId, Ve
 use tokio::sync::oneshot;
 
 use super::congestion::MAX_WAITING_BYTES;
-use super::writer::{Job, Part};
+use super::writer::{Part, WriteJob};
 use crate::containerd::new_layers::name_of_new_layer;
-use crate::entry::Opening;
+use crate::entry::ReservationState;
 use crate::{About, PutError, Store};
 
 impl Store {
@@ -52,7 +52,7 @@ impl Store {
                 .then_some(Part::Subtrees)
                 .into_iter()
                 .chain([Part::Whole]);
-            inner.queue.push(parts.map(|part| Job {
+            inner.queue.push(parts.map(|part| WriteJob {
                 entry: Arc::clone(&entry),
                 block,
                 part,
@@ -88,10 +88,10 @@ impl Store {
         let _ = entry
             .opened
             .subscribe()
-            .wait_for(|opening| *opening != Opening::Pending)
+            .wait_for(|opening| *opening != ReservationState::Pending)
             .await;
         let (done, written) = oneshot::channel();
-        self.inner().queue.push([Job {
+        self.inner().queue.push([WriteJob {
             entry,
             block,
             part: Part::Beginning { bytes, _done: done },
@@ -202,7 +202,7 @@ impl Store {
         for mut opened in inner.openings() {
             // An abandoned reservation has nothing to write.
             let _ = opened
-                .wait_for(|opening| *opening != Opening::Pending)
+                .wait_for(|opening| *opening != ReservationState::Pending)
                 .await;
         }
         let ticket = inner.queue.next_ticket();

@@ -12,7 +12,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId};
 use tokio::sync::watch;
 
 use super::files::is_unusable;
-use crate::entry::{BlockLocation, Opening};
+use crate::entry::{BlockLocation, ReservationState};
 use crate::{Progress, ReadError, Store};
 
 impl Store {
@@ -114,7 +114,7 @@ impl Store {
     #[doc(hidden)]
     pub fn needs_no_audit(&self, task: TaskId, range: &Range<u64>) -> bool {
         self.inner().entry(task).is_some_and(|entry| {
-            let is_ready = *entry.opened.borrow() == Opening::Ready;
+            let is_ready = *entry.opened.borrow() == ReservationState::Ready;
             is_ready && entry.check(Clock::now()).is_ok() && entry.unverified(range).0.is_empty()
         })
     }
@@ -139,7 +139,7 @@ impl Store {
         touches: Option<u64>,
     ) -> Result<Vec<BlockIndex>, ReadError> {
         let entry = self.inner().entry(task).ok_or(ReadError::Absent)?;
-        if *entry.opened.borrow() != Opening::Ready {
+        if *entry.opened.borrow() != ReservationState::Ready {
             return Ok(Vec::new());
         }
         let _one_at_a_time = entry.auditing.lock().await;
@@ -189,7 +189,7 @@ impl Store {
         task: TaskId,
     ) -> Result<(File, watch::Receiver<Progress>), ReadError> {
         let entry = self.inner().entry(task).ok_or(ReadError::Absent)?;
-        if *entry.opened.borrow() != Opening::Ready {
+        if *entry.opened.borrow() != ReservationState::Ready {
             return Err(ReadError::Absent);
         }
         if let Some(file) = entry.open_loose()? {

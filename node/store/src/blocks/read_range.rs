@@ -11,7 +11,7 @@ use crate::entry::BlockLocation;
 use crate::{ReadError, Store};
 
 /// What a span has of one block.
-struct Part {
+struct BlockSlice {
     block: BlockIndex,
     in_file: Range<u64>,
     in_block: Range<usize>,
@@ -57,7 +57,7 @@ impl Store {
     ) -> Option<Bytes> {
         let entry = self.inner().version(task, version)?;
         let layout = entry.progress.borrow().layout;
-        let read = |part: Part| {
+        let read = |part: BlockSlice| {
             let file = match entry.locate(part.block) {
                 BlockLocation::Memory(block) => return slice(&block, part.in_block),
                 BlockLocation::File { .. } => entry.file().ok()?,
@@ -72,7 +72,7 @@ impl Store {
     }
 }
 
-fn parts(layout: Layout, mut span: Range<u64>) -> impl Iterator<Item = Part> {
+fn parts(layout: Layout, mut span: Range<u64>) -> impl Iterator<Item = BlockSlice> {
     std::iter::from_fn(move || {
         let block = layout.block_at(span.start)?;
         let whole = layout.range_of(block);
@@ -80,7 +80,7 @@ fn parts(layout: Layout, mut span: Range<u64>) -> impl Iterator<Item = Part> {
         let within = |offset: u64| usize::try_from(offset.checked_sub(whole.start)?).ok();
         let in_block = within(in_file.start)?..within(in_file.end)?;
         span.start = span.start.max(in_file.end);
-        (!in_file.is_empty()).then_some(Part {
+        (!in_file.is_empty()).then_some(BlockSlice {
             block,
             in_file,
             in_block,

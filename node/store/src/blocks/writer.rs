@@ -13,17 +13,17 @@ use tokio::sync::{oneshot, watch};
 
 use super::congestion::Congestion;
 use super::progress::WriteFailure;
-use crate::entry::{BlockLocation, Entry, Stamp, Written};
+use crate::entry::{BlockLocation, Entry, FileStamp, WriteOutcome};
 use crate::inner::Inner;
 
 /// Something to write to a task's file.
-pub(crate) struct Job {
+pub(crate) struct WriteJob {
     pub(crate) entry: Arc<Entry>,
     pub(crate) block: BlockIndex,
     pub(crate) part: Part,
 }
 
-impl Job {
+impl WriteJob {
     /// The generation of the file that it writes.
     fn generation(&self) -> Option<u64> {
         (!matches!(self.part, Part::Subtrees)).then_some(self.entry.generation)
@@ -56,7 +56,7 @@ pub(crate) struct WriteQueue {
 }
 
 struct State {
-    jobs: VecDeque<(u64, Job)>,
+    jobs: VecDeque<(u64, WriteJob)>,
     in_flight: BTreeSet<u64>,
     /// Generations of the files being written. The kernel serializes writes to one file, so a second thread would only
     /// contend for its lock.
@@ -69,9 +69,9 @@ struct State {
 
 impl State {
     /// Takes the first job whose file is not being written, or that does not need its file.
-    fn take(&mut self) -> Option<(u64, Job)> {
+    fn take(&mut self) -> Option<(u64, WriteJob)> {
         let is_free =
-            |(_, job): &(u64, Job)| job.generation().is_none_or(|it| !self.busy.contains(&it));
+            |(_, job): &(u64, WriteJob)| job.generation().is_none_or(|it| !self.busy.contains(&it));
         let place = self.jobs.iter().position(is_free)?;
         let (ticket, job) = self.jobs.remove(place)?;
         self.in_flight.insert(ticket);
@@ -111,7 +111,7 @@ impl WriteQueue {
     }
 
     /// Queues jobs of one file.
-    pub(crate) fn push(&self, jobs: impl IntoIterator<Item = Job>) {
+    pub(crate) fn push(&self, jobs: impl IntoIterator<Item = WriteJob>) {
         let mut state = self.lock();
         let mut needs_writer = false;
         for job in jobs {
@@ -177,7 +177,7 @@ impl WriteQueue {
         self.wake.notify_all();
     }
 
-    fn take(&self) -> Option<(u64, Job)> {
+    fn take(&self) -> Option<(u64, WriteJob)> {
         let mut state = self.lock();
         loop {
             if let Some(taken) = state.take() {
@@ -249,7 +249,7 @@ fn check_before_write(entry: &Entry) {
     let _ = entry.check(Clock::now());
 }
 
-fn write(inner: &Inner, job: &Job) {
+fn write(inner: &Inner, job: &WriteJob) {
     let is_pending = matches!(job.entry.locate(job.block), BlockLocation::Memory(_));
     if !is_pending || job.entry.awaits_draft() {
         return;
@@ -264,7 +264,7 @@ fn write(inner: &Inner, job: &Job) {
         let outcome = job.entry.file().and_then(|file| {
             simulated::check_write(run.bytes)?;
             run.write_to(&file)?;
-            Stamp::of(&file)
+            FileStamp::of(&file)
         });
         let stamp = outcome.as_ref().ok().copied();
         let (mut done, mut is_left) = (0, false);
@@ -273,9 +273,9 @@ fn write(inner: &Inner, job: &Job) {
                 .entry
                 .end_write_if(*block, bytes, stamp.is_some(), stamp)
             {
-                Written::Done(count) => done += count,
-                Written::Again => is_left = true,
-                Written::Dropped => {}
+                WriteOutcome::Done(count) => done += count,
+                WriteOutcome::Again => is_left = true,
+                WriteOutcome::Dropped => {}
             }
         }
         if done > 0 {

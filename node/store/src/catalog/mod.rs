@@ -15,7 +15,7 @@ use dfnode_tracker::TaskId;
 use dfnode_tracker::compact::{Compact, CompactMap};
 use dfnode_tracker::eviction::{EvictedSpares, EvictionClass};
 
-pub(super) use self::order::Candidate;
+pub(super) use self::order::EvictionCandidate;
 use self::order::LruOrder;
 pub use self::protection::ProtectedFrom;
 use self::protection::Protection;
@@ -35,7 +35,7 @@ const COMPACTION_PERIOD: usize = 256;
 
 /// All tasks and their reservations.
 pub(super) struct Catalog {
-    slots: CompactMap<Slot>,
+    slots: CompactMap<CatalogEntry>,
     pub(super) compact_urls: UrlFilter,
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
@@ -59,14 +59,14 @@ pub(super) struct Catalog {
     pub(super) opened_ms: u64,
 }
 
-struct Slot {
+struct CatalogEntry {
     entry: Arc<Entry>,
     /// Whether space has been reserved. Until then the task cannot be evicted.
     admitted: bool,
     standing: EvictionClass,
 }
 
-impl Compact for Slot {
+impl Compact for CatalogEntry {
     type Compacted = (CompactEntry, EvictionClass);
     /// The cache's folder, and the total that its entries update.
     type Shared = (PathBuf, Arc<UnwrittenBytes>);
@@ -168,8 +168,8 @@ impl Catalog {
     }
 
     /// Returns a task's charge and, if it is evictable, its place in the order.
-    fn share_of(&self, task: TaskId) -> Option<(u64, Option<Candidate>)> {
-        let candidate = |used_at_ms, is_spare| Candidate {
+    fn share_of(&self, task: TaskId) -> Option<(u64, Option<EvictionCandidate>)> {
+        let candidate = |used_at_ms, is_spare| EvictionCandidate {
             used_at_ms,
             task,
             is_spare,
@@ -243,7 +243,7 @@ impl Catalog {
         if entry.grows() {
             self.streams.insert(task);
         }
-        let slot = Slot {
+        let slot = CatalogEntry {
             entry,
             admitted,
             standing: EvictionClass::default(),
@@ -468,21 +468,23 @@ impl Catalog {
     /// Compares the totals with what a walk through all tasks finds.
     pub(super) fn assert_totals(&self) {
         let open = |(task, _)| Some((task, self.slots.get(&task)?));
-        let all: BTreeMap<TaskId, &Slot> = self.slots.after(None).filter_map(open).collect();
-        let used = |slot: &Slot| slot.entry.charge();
+        let all: BTreeMap<TaskId, &CatalogEntry> =
+            self.slots.after(None).filter_map(open).collect();
+        let used = |slot: &CatalogEntry| slot.entry.charge();
         let newer = || self.newer.iter().map(|(task, newer)| (*task, newer));
         let used_bytes: u64 = all.values().copied().map(used).sum();
         let newer_bytes: u64 = newer().map(|(_, newer)| newer.bytes).sum();
         assert_eq!(self.used_bytes, used_bytes + newer_bytes);
 
         let (mut evictable, mut large) = (LruOrder::default(), LruOrder::default());
-        let is_free = |(task, slot): &(&TaskId, &&Slot)| slot.admitted && !self.is_pinned(**task);
+        let is_free =
+            |(task, slot): &(&TaskId, &&CatalogEntry)| slot.admitted && !self.is_pinned(**task);
         let slots = all.iter().filter(is_free);
         let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));
         let newer = newer().map(|(task, newer)| (newer.used_at_ms, task, newer.bytes));
         for (used_at_ms, task, bytes) in slots.chain(newer).filter(|it| !self.is_protected(it.1)) {
             let is_spare = all.get(&task).is_some_and(|slot| slot.standing.is_spare());
-            let one = Candidate {
+            let one = EvictionCandidate {
                 used_at_ms,
                 task,
                 is_spare,

@@ -11,7 +11,7 @@ use crate::entry::Entry;
 
 /// A candidate for eviction.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Candidate {
+pub(crate) struct EvictionCandidate {
     pub(crate) used_at_ms: u64,
     pub(crate) task: TaskId,
     pub(super) is_spare: bool,
@@ -26,12 +26,12 @@ pub(super) struct LruOrder {
 }
 
 impl LruOrder {
-    pub(super) fn insert(&mut self, one: Candidate, bytes: u64) {
+    pub(super) fn insert(&mut self, one: EvictionCandidate, bytes: u64) {
         self.orders[usize::from(one.is_spare)].insert((one.used_at_ms, one.task));
         self.bytes += bytes;
     }
 
-    pub(super) fn remove(&mut self, one: Candidate, bytes: u64) {
+    pub(super) fn remove(&mut self, one: EvictionCandidate, bytes: u64) {
         self.orders[usize::from(one.is_spare)].remove(&(one.used_at_ms, one.task));
         self.bytes -= bytes;
     }
@@ -39,40 +39,45 @@ impl LruOrder {
     /// The tasks that are not spare, and those that are, each with the least recently used first.
     pub(super) fn queues(
         &self,
-    ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Candidate>> {
+    ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = EvictionCandidate>> {
         self.orders
             .iter()
             .zip([false, true])
             .map(|(order, is_spare)| {
-                order.iter().map(move |&(used_at_ms, task)| Candidate {
-                    used_at_ms,
-                    task,
-                    is_spare,
-                })
+                order
+                    .iter()
+                    .map(move |&(used_at_ms, task)| EvictionCandidate {
+                        used_at_ms,
+                        task,
+                        is_spare,
+                    })
             })
     }
 }
 
 impl Catalog {
     /// The next task to evict for space.
-    pub(crate) fn victim(&self) -> Option<Candidate> {
+    pub(crate) fn victim(&self) -> Option<EvictionCandidate> {
         self.victim_if(|_| true)
     }
 
     /// Like [`Self::victim`], among the tasks that have been idle for long enough.
-    pub(crate) fn victim_if(&self, is_idle: impl Fn(&Candidate) -> bool) -> Option<Candidate> {
+    pub(crate) fn victim_if(
+        &self,
+        is_idle: impl Fn(&EvictionCandidate) -> bool,
+    ) -> Option<EvictionCandidate> {
         let idle = self.heads().filter(is_idle);
         let now = self.now_ms();
         idle.max_by_key(|one| age(now.saturating_sub(one.used_at_ms), one.is_spare))
     }
 
     /// The least recently used task that can be evicted for space.
-    pub(crate) fn least_used(&self) -> Option<Candidate> {
+    pub(crate) fn least_used(&self) -> Option<EvictionCandidate> {
         self.heads().min_by_key(|one| one.used_at_ms)
     }
 
     /// The first task of each queue. One that lies only in a caller's output would free nothing.
-    fn heads(&self) -> impl Iterator<Item = Candidate> {
+    fn heads(&self) -> impl Iterator<Item = EvictionCandidate> {
         self.evictable.queues().filter_map(move |mut queue| {
             let is_outside = |entry: &Entry| entry.charge() == 0 && entry.has_outside();
             queue.find(|one| self.peek(one.task, is_outside) != Some(true))
@@ -80,7 +85,7 @@ impl Catalog {
     }
 
     /// The least recently used evictable task that exceeds the quota on its own.
-    pub(crate) fn least_used_large(&self) -> Option<Candidate> {
+    pub(crate) fn least_used_large(&self) -> Option<EvictionCandidate> {
         let heads = self.large.queues().filter_map(|mut queue| queue.next());
         heads.min_by_key(|one| one.used_at_ms)
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dfnode_tracker::BlockIndex;
 use tracing::debug;
 
-use super::{Entry, Stage, Stamp, State};
+use super::{Entry, FileStage, FileStamp, State};
 use crate::record::BegunBlock;
 
 /// The limit on partial blocks per task. It exceeds the number of a node's concurrent reads from one source.
@@ -26,7 +26,7 @@ impl Entry {
         };
         let written = self.file().and_then(|file| {
             file.write_all_at(bytes, offset)?;
-            Stamp::of(&file)
+            FileStamp::of(&file)
         });
         let mut state = self.lock();
         state.writing.remove(&block);
@@ -60,7 +60,7 @@ impl Entry {
             && !bytes.is_empty()
             && bytes.len() as u64 <= range.end - range.start;
         let progress = self.progress.borrow();
-        let is_wanted = state.stage == Stage::Ready
+        let is_wanted = state.stage == FileStage::Ready
             && progress.failure.is_none()
             && !state.pending.contains_key(&block)
             && !progress.written.contains(block);

@@ -11,7 +11,7 @@ use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
 use super::verification::CompactVerification;
-use super::{Entry, Opening, Stage, State, UnwrittenBytes, Verification};
+use super::{Entry, FileStage, ReservationState, State, UnwrittenBytes, Verification};
 use crate::record::{Record as _, TaskRecord};
 
 #[derive(Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl Entry {
             meta,
             about,
             complete,
-            stage: Stage::Ready,
+            stage: FileStage::Ready,
             file: None,
             former_path: None,
             loose: None,
@@ -64,7 +64,7 @@ impl Entry {
             && progress.failure.is_none()
             && self.charge() == progress.written_bytes()
             && !self.progress.is_watched()
-            && *self.opened.borrow() == Opening::Ready;
+            && *self.opened.borrow() == ReservationState::Ready;
         let record = is_idle.then(|| TaskRecord {
             generation: self.generation,
             used_at_ms: self.used_at_ms(),
@@ -97,7 +97,7 @@ impl Entry {
         let blocks = record.meta.layout.blocks();
         let place = (record.generation, path_of(record.generation));
         let entry = Self::new(task, &record.meta, record.about, place, unwritten);
-        entry.opened.send_replace(Opening::Ready);
+        entry.opened.send_replace(ReservationState::Ready);
         entry.progress.change(|progress| {
             progress.written.insert_run(0..blocks.unwrap_or(0));
             progress.epoch = compacted.epoch;
@@ -108,7 +108,7 @@ impl Entry {
         entry.set_part(compacted.is_part);
         {
             let mut state = entry.lock();
-            (state.complete, state.stage, state.fresh) = (record.complete, Stage::Ready, None);
+            (state.complete, state.stage, state.fresh) = (record.complete, FileStage::Ready, None);
             (state.first_batch, state.digests) = (compacted.first_batch, compacted.digests);
             state.verification = Verification::expand(&compacted.verification, blocks);
         }

@@ -11,7 +11,7 @@ use dfnode_tracker::BlockIndex;
 use tracing::warn;
 
 use super::run::Run;
-use super::{Entry, Opening, Stage, Stamp, Written};
+use super::{Entry, FileStage, FileStamp, ReservationState, WriteOutcome};
 use crate::blocks::files::{is_disk_fault, is_unusable, read_range};
 use crate::error::ReadError;
 use crate::space::unreadable_files;
@@ -54,7 +54,7 @@ impl Entry {
             opened => (opened?, false),
         };
         let mut state = self.lock();
-        if state.stage == Stage::Removed {
+        if state.stage == FileStage::Removed {
             if is_new {
                 fs::remove_file(&self.path)?;
             }
@@ -111,21 +111,21 @@ impl Entry {
             .mode(0o600)
             .open(&self.path)?;
         let mut state = self.lock();
-        if state.stage == Stage::Removed {
+        if state.stage == FileStage::Removed {
             return Ok(None);
         }
         state.file = Some(Arc::new(file));
         state.unsynced = true;
-        state.stage = Stage::Ready;
+        state.stage = FileStage::Ready;
         Ok(Some(state.pending.keys().copied().collect()))
     }
 
     /// Notifies waiters that the file is ready, unless the task was removed meanwhile.
     pub(crate) fn announce(&self) {
         self.opened.send_if_modified(|opening| {
-            let waited = *opening == Opening::Pending;
+            let waited = *opening == ReservationState::Pending;
             if waited {
-                *opening = Opening::Ready;
+                *opening = ReservationState::Ready;
             }
             waited
         });
@@ -158,16 +158,16 @@ impl Entry {
         block: BlockIndex,
         bytes: &Bytes,
         in_file: bool,
-        stamp: Option<Stamp>,
-    ) -> Written {
+        stamp: Option<FileStamp>,
+    ) -> WriteOutcome {
         let mut state = self.lock();
         state.writing.remove(&block);
         let is_last = state.writing.is_empty();
         state.verification.write_ended(stamp, is_last);
         match state.pending.get(&block) {
-            None => return Written::Dropped,
+            None => return WriteOutcome::Dropped,
             Some(current) if !in_file || current.as_ptr() != bytes.as_ptr() => {
-                return Written::Again;
+                return WriteOutcome::Again;
             }
             Some(_) => {}
         }
@@ -181,6 +181,6 @@ impl Entry {
             progress.written.insert(block);
             true
         });
-        Written::Done(bytes.len() as u64)
+        WriteOutcome::Done(bytes.len() as u64)
     }
 }

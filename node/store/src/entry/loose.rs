@@ -9,7 +9,7 @@ use dfnode_base::simulated;
 use dfnode_tracker::{BlockIndex, SignedBatch};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
-use super::{Entry, Opening, Stage, Stamp, State, count};
+use super::{Entry, FileStage, FileStamp, ReservationState, State, count};
 use crate::blocks::files::{own_path, unlink};
 
 impl State {
@@ -38,7 +38,7 @@ impl Entry {
             progress.written.insert_run(blocks);
             true
         });
-        self.opened.send_replace(Opening::Ready);
+        self.opened.send_replace(ReservationState::Ready);
     }
 
     pub(crate) fn is_loose(&self) -> bool {
@@ -73,10 +73,10 @@ impl Entry {
             options.write(true).create_new(true).mode(0o600);
             let mut file = options.open(&self.path)?;
             file.write_all(bytes)?;
-            let stamp = Stamp::of(&file)?;
+            let stamp = FileStamp::of(&file)?;
             let state = &mut *self.lock();
             state.loose.take().ok_or(io::ErrorKind::NotFound)?;
-            (state.stage, state.unsynced) = (Stage::Ready, true);
+            (state.stage, state.unsynced) = (FileStage::Ready, true);
             state.verification.write_ended(Some(stamp), true);
             Ok::<_, io::Error>(())
         };

@@ -41,11 +41,11 @@ pub(super) use self::outside::{FileFingerprint, MAX_TWINS, OutsideMode};
 pub(super) use self::run::FULL_RUN_BYTES;
 use self::subtrees::Subtrees;
 use self::verification::Verification;
-pub(super) use self::verification::{Digests, Stamp};
+pub(super) use self::verification::{Digests, FileStamp};
 use crate::about::About;
 use crate::blocks::progress::WriteFailure;
 use crate::error::{PutError, ReserveError};
-use crate::index::Indexed;
+use crate::index::IndexedTask;
 use crate::outside::Fallback;
 use crate::record::BegunBlock;
 
@@ -59,7 +59,7 @@ const MIN_DIGESTS: u32 = 1 << 16;
 
 /// The state of a task's reservation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Opening {
+pub(super) enum ReservationState {
     Pending,
     Ready,
     Failed(ReserveError),
@@ -71,7 +71,7 @@ pub(super) struct Entry {
     /// Part of the file name. Never reused, so a late write to a removed task cannot damage its successor.
     pub(super) generation: u64,
     pub(super) path: PathBuf,
-    pub(super) opened: watch::Sender<Opening>,
+    pub(super) opened: watch::Sender<ReservationState>,
     pub(super) progress: SpaceAccount,
     used_at_ms: AtomicU64,
     /// Whether space is reserved only for the requested parts.
@@ -83,7 +83,7 @@ pub(super) struct Entry {
 
 /// The lifecycle of a task's file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum FileStage {
     /// The file does not exist yet. Blocks wait in memory.
     Waiting,
     /// Blocks go to the writers as they come.
@@ -108,7 +108,7 @@ struct State {
     meta: Meta,
     about: About,
     complete: bool,
-    stage: Stage,
+    stage: FileStage,
     file: Option<Arc<File>>,
     /// The name that the file had under another task id. It stays until the index lists this entry.
     former_path: Option<PathBuf>,
@@ -173,7 +173,7 @@ pub(super) enum BlockLocation {
 }
 
 /// The outcome of writing a block.
-pub(super) enum Written {
+pub(super) enum WriteOutcome {
     /// The block is in the file, and this many pending bytes are released.
     Done(u64),
     /// The block was replaced meanwhile or the write failed, so it is still pending.
@@ -196,7 +196,7 @@ impl Entry {
             version: meta.version,
             generation,
             path,
-            opened: watch::Sender::new(Opening::Pending),
+            opened: watch::Sender::new(ReservationState::Pending),
             progress: SpaceAccount::new(meta, unwritten),
             used_at_ms: AtomicU64::new(0),
             is_part: AtomicBool::new(false),
@@ -204,7 +204,7 @@ impl Entry {
                 meta: meta.clone(),
                 about,
                 complete: false,
-                stage: Stage::Waiting,
+                stage: FileStage::Waiting,
                 file: None,
                 former_path: None,
                 loose: None,
@@ -227,7 +227,7 @@ impl Entry {
 
     /// Restores a task from the index.
     pub(super) fn restored(
-        indexed: &Indexed,
+        indexed: &IndexedTask,
         path: PathBuf,
         unwritten: Arc<UnwrittenBytes>,
     ) -> Self {
@@ -239,7 +239,7 @@ impl Entry {
             (record.generation, path),
             unwritten,
         );
-        entry.opened.send_replace(Opening::Ready);
+        entry.opened.send_replace(ReservationState::Ready);
         entry.progress.change(|progress| {
             progress.written = indexed.have.clone();
             true
@@ -251,7 +251,7 @@ impl Entry {
             let mut state = entry.lock();
             state.complete = record.complete;
             (state.fresh, state.subtrees) = (None, None);
-            state.stage = Stage::Ready;
+            state.stage = FileStage::Ready;
             state.first_batch = indexed.next_batch;
             state.begun = indexed
                 .begun
@@ -400,7 +400,7 @@ impl Entry {
         digest: Option<BlockDigest>,
     ) -> Result<PutOutcome, PutError> {
         let mut state = self.lock();
-        if state.stage == Stage::Removed || self.progress.borrow().failure.is_some() {
+        if state.stage == FileStage::Removed || self.progress.borrow().failure.is_some() {
             return Err(PutError::NotReserved);
         }
         let range = state.meta.layout.range_of(block);
@@ -424,7 +424,7 @@ impl Entry {
             state.complete = false;
         }
         Ok(PutOutcome {
-            ready: state.stage == Stage::Ready,
+            ready: state.stage == FileStage::Ready,
             has_subtrees: state.subtrees.is_some(),
             added: given,
             freed: replaced.map_or(0, |old| old.len() as u64),
@@ -456,7 +456,7 @@ impl Entry {
 
     pub(super) fn put_batch(&self, batch: SignedBatch) -> Result<(), PutError> {
         let mut state = self.lock();
-        if state.stage == Stage::Removed {
+        if state.stage == FileStage::Removed {
             return Err(PutError::NotReserved);
         }
         let blocks = state.meta.layout.blocks().unwrap_or_default();
@@ -486,7 +486,7 @@ impl Entry {
         if state.outside.as_ref().is_some_and(|it| it.holds(block)) {
             return BlockLocation::Outside;
         }
-        if state.stage == Stage::Removed || !self.progress.borrow().written.contains(block) {
+        if state.stage == FileStage::Removed || !self.progress.borrow().written.contains(block) {
             return BlockLocation::Nowhere;
         }
         let layout = state.meta.layout;
@@ -511,13 +511,13 @@ impl Entry {
     /// Marks the task as removed and fails a pending reservation with `why`. Returns the pending bytes released.
     pub(super) fn remove(&self, why: ReserveError) -> u64 {
         let mut state = self.lock();
-        state.stage = Stage::Removed;
+        state.stage = FileStage::Removed;
         (state.file, state.fresh) = (None, None);
         (state.outside, state.loose) = (None, None);
         self.opened.send_if_modified(|opening| {
-            let waited = *opening == Opening::Pending;
+            let waited = *opening == ReservationState::Pending;
             if waited {
-                *opening = Opening::Failed(why);
+                *opening = ReservationState::Failed(why);
             }
             waited
         });

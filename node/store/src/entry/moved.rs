@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_tracker::{SignedBatch, TaskId};
 
-use super::{Entry, Opening, Stage, UnwrittenBytes, count};
+use super::{Entry, FileStage, ReservationState, UnwrittenBytes, count};
 use crate::blocks::files::unlink;
 
 impl Entry {
@@ -40,7 +40,7 @@ impl Entry {
         batches: Vec<SignedBatch>,
     ) -> Self {
         let entry = Self::new(task, &self.meta(), self.about(), place, unwritten);
-        entry.opened.send_replace(Opening::Ready);
+        entry.opened.send_replace(ReservationState::Ready);
         {
             let (old, mut new) = (self.lock(), entry.lock());
             let written = self.progress.borrow().written.clone();
@@ -48,7 +48,7 @@ impl Entry {
                 progress.written = written;
                 true
             });
-            (new.complete, new.stage, new.fresh) = (true, Stage::Ready, None);
+            (new.complete, new.stage, new.fresh) = (true, FileStage::Ready, None);
             new.file = old.file.clone().filter(|_| old.unsynced);
             new.unsynced = old.unsynced;
             new.digests = batches.iter().map(|batch| count(&batch.digests)).sum();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet};
 use tracing::debug;
 
-use super::{Entry, Stage, State, Verification};
+use super::{Entry, FileStage, State, Verification};
 use crate::blocks::files::current_path;
 use crate::blocks::progress::Progress;
 use crate::outside::Fallback;
@@ -241,7 +241,7 @@ impl Entry {
     /// Returns `false` if the task is gone or has an outside file.
     pub(crate) fn begin_placing(&self, draft: File) -> bool {
         let mut state = self.lock();
-        let is_free = state.stage == Stage::Ready && state.outside.is_none();
+        let is_free = state.stage == FileStage::Ready && state.outside.is_none();
         if is_free {
             let mut outside = Outside::new(draft, OutsideMode::Placing);
             outside.has_early_blocks = true;
@@ -259,7 +259,7 @@ impl Entry {
         custody: OutsideMode,
     ) -> bool {
         let mut state = self.lock();
-        if state.stage != Stage::Ready || state.outside.is_some() {
+        if state.stage != FileStage::Ready || state.outside.is_some() {
             return false;
         }
         let count = state.meta.layout.blocks().unwrap_or(0);

@@ -3,7 +3,7 @@
 use dfnode_tracker::{BlockSet, SignedBatch};
 
 use super::fresh::is_small;
-use super::{Entry, Stage};
+use super::{Entry, FileStage};
 use crate::index::TaskChange;
 use crate::record::{BegunRecord, TaskRecord};
 
@@ -20,7 +20,7 @@ impl Entry {
     /// Takes the state to commit, with every written block if `needs_all`. Returns `None` if the task has no file.
     pub(crate) fn snapshot(&self, needs_all: bool, is_held: bool) -> Option<Snapshot> {
         let mut state = self.lock();
-        if state.stage != Stage::Ready {
+        if state.stage != FileStage::Ready {
             return None;
         }
         let written = self.progress.borrow().written.clone();

@@ -1,7 +1,7 @@
 //! Tracks which blocks of a file must be verified again before use.
 //!
 //! Blocks that this process wrote or verified are trusted until the file is modified externally. To detect that, the
-//! file's [`Stamp`] is checked before each write and each use. Blocks from before a restart are verified against their
+//! file's [`FileStamp`] is checked before each write and each use. Blocks from before a restart are verified against their
 //! signed digests on first use. Verifications also expire, because a disk can corrupt data silently. A block without a
 //! digest is accepted: only the digest of the whole file, if there is one, can check it.
 //!
@@ -88,20 +88,20 @@ impl Digests {
 
 /// A file's change time, length and inode, used to detect external modification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Stamp {
+pub(crate) struct FileStamp {
     changed: (i64, i64),
     length: u64,
     inode: (u64, u64),
 }
 
-impl Stamp {
+impl FileStamp {
     /// Reads the current stamp of `file`.
     pub(crate) fn of(file: &File) -> io::Result<Self> {
         file.metadata().map(|found| Self::from(&found))
     }
 }
 
-impl From<&Metadata> for Stamp {
+impl From<&Metadata> for FileStamp {
     fn from(found: &Metadata) -> Self {
         Self {
             changed: (found.ctime(), found.ctime_nsec()),
@@ -121,11 +121,11 @@ pub(crate) struct Verification {
     /// When this round began.
     since: Option<Now>,
     /// The last stamp seen while no write was in progress.
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     /// The number of external modifications detected.
     touches: u64,
     /// The newest stamp of the writes that overlap now.
-    writing: Option<Stamp>,
+    writing: Option<FileStamp>,
     /// Counts finished writes, so that a stamp check can detect a concurrent one.
     writes: u64,
     digests: Option<Arc<Digests>>,
@@ -137,7 +137,7 @@ pub(super) struct CompactVerification {
     verified: Holds,
     round: u64,
     since_micros: Option<u64>,
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     touches: u64,
 }
 
@@ -168,7 +168,7 @@ impl Verification {
     }
 
     /// Records the file's `stamp` after a write. `is_last` means that no other write is in progress.
-    pub(super) fn write_ended(&mut self, stamp: Option<Stamp>, is_last: bool) {
+    pub(super) fn write_ended(&mut self, stamp: Option<FileStamp>, is_last: bool) {
         self.writes += 1;
         self.writing = self.writing.max(stamp);
         if is_last {
@@ -194,7 +194,7 @@ impl Verification {
     }
 
     /// Starts a new round if the stamp changed or the round is older than `max_age`. No write may be in progress.
-    fn check(&mut self, stamp: Stamp, now: Now, max_age: Duration) {
+    fn check(&mut self, stamp: FileStamp, now: Now, max_age: Duration) {
         let is_touched = self.stamp.is_some_and(|known| known != stamp);
         self.touches += u64::from(is_touched);
         let since = *self.since.get_or_insert(now);
@@ -214,18 +214,20 @@ impl Entry {
             return Ok(());
         }
         let writes = self.lock().verification.writes();
-        let mut stamp = Stamp::of(&*self.file()?)?;
-        if fs::metadata(&self.path).map_or(true, |found| Stamp::from(&found).inode != stamp.inode) {
+        let mut stamp = FileStamp::of(&*self.file()?)?;
+        if fs::metadata(&self.path)
+            .map_or(true, |found| FileStamp::from(&found).inode != stamp.inode)
+        {
             // The file was deleted or replaced.
             self.close_file();
-            stamp = Stamp::of(&*self.file()?)?;
+            stamp = FileStamp::of(&*self.file()?)?;
         }
         self.note_stamp(stamp, writes, now);
         Ok(())
     }
 
     /// Keeps the verification across the store's own change of the file's mode or names.
-    pub(crate) fn restamp(&self, before: Stamp, after: Stamp) {
+    pub(crate) fn restamp(&self, before: FileStamp, after: FileStamp) {
         let verification = &mut self.lock().verification;
         if verification.stamp == Some(before) {
             verification.stamp = Some(after);
@@ -257,12 +259,12 @@ impl Entry {
         let file = self.lock().file.clone()?;
         let bytes = read_resident(&file, &range)?;
         let writes = self.lock().verification.writes();
-        self.note_stamp(Stamp::of(&file).ok()?, writes, now);
+        self.note_stamp(FileStamp::of(&file).ok()?, writes, now);
         (self.round() == round).then_some(bytes)
     }
 
     /// Checks a stamp that was read after `writes` writes, unless a further write may have changed it.
-    fn note_stamp(&self, stamp: Stamp, writes: u64, now: Now) {
+    fn note_stamp(&self, stamp: FileStamp, writes: u64, now: Now) {
         let mut state = self.lock();
         if state.writing.is_empty() && state.verification.writes() == writes {
             let max_age = if is_small(&state.meta) {

@@ -11,7 +11,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use super::secure::is_whole;
 use super::{HoldError, HoldLocation};
 use crate::Store;
-use crate::entry::Stamp;
+use crate::entry::FileStamp;
 
 /// The permission bits of all users but the owner.
 const FOR_OTHERS: u32 = 0o077;
@@ -65,7 +65,7 @@ impl Store {
             }
             file.set_permissions(Permissions::from_mode(before.permissions().mode() | mode))?;
             fs::hard_link(&entry.path, path)?;
-            entry.restamp(Stamp::from(&before), Stamp::of(&file)?);
+            entry.restamp(FileStamp::from(&before), FileStamp::of(&file)?);
             Ok(())
         };
         let linked = link();

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::{Hold, HoldKind, UNCLAIMED, file};
 use crate::blocks::files::for_task_files;
-use crate::index::Indexed;
+use crate::index::IndexedTask;
 use crate::inner::Inner;
 use crate::outside::record;
 
@@ -79,7 +79,7 @@ pub(crate) fn load(inner: &Inner, is_upgrade: bool) -> io::Result<bool> {
 }
 
 /// What the spare index knows of a held task that the index has lost.
-pub(crate) fn spare_row(inner: &Inner, task: TaskId) -> Option<Indexed> {
+pub(crate) fn spare_row(inner: &Inner, task: TaskId) -> Option<IndexedTask> {
     let mut found = inner.spare_index.get(task)?;
     if !record::exists(&inner.path_of(task, found.record.generation)) {
         // The cache may have taken a reference's content since. Each block is verified before its use.

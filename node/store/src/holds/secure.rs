@@ -19,7 +19,7 @@ use crate::blocks::files::is_unusable;
 use crate::entry::{Entry, OutsideMode};
 use crate::index::Changes;
 use crate::inner::Inner;
-use crate::loose::Room;
+use crate::loose::DiskAllowance;
 use crate::outside::record;
 use crate::{Store, StoredTask};
 
@@ -127,7 +127,7 @@ impl Store {
         let entry = entry.ok_or(HoldError::Missing(task))?;
         if entry.is_loose() {
             let (store, _in_use) = (self.clone(), self.pin(task));
-            let settled = spawn_blocking(move || store.settle(task, Room::Any)).await;
+            let settled = spawn_blocking(move || store.settle(task, DiskAllowance::Any)).await;
             if !settled.unwrap_or(false) {
                 return Err(HoldError::NoRoom);
             }

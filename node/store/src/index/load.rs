@@ -9,17 +9,17 @@ use redb::{
 use tracing::warn;
 
 use super::database::Database;
-use super::{BATCHES, BEGUN, HAVE, IndexError, Indexed, Loaded, SPARE_COPIES, TASKS};
+use super::{BATCHES, BEGUN, HAVE, IndexError, IndexedTask, LoadedIndex, SPARE_COPIES, TASKS};
 use crate::record::{BegunBlock, BegunRecord, Record, TaskRecord, Unreadable, unframe};
 
-pub(super) fn load(database: &Database) -> Result<Loaded, IndexError> {
+pub(super) fn load(database: &Database) -> Result<LoadedIndex, IndexError> {
     let transaction = database.begin_read()?;
     let have = transaction.open_table(HAVE)?;
     let signed = transaction.open_table(BATCHES)?;
     let mut begun = load_optional::<BegunRecord>(&transaction, BEGUN)?;
-    let mut loaded = Loaded {
+    let mut loaded = LoadedIndex {
         spare_copies: load_optional(&transaction, SPARE_COPIES)?,
-        ..Loaded::default()
+        ..LoadedIndex::default()
     };
     for row in transaction.open_table(TASKS)?.iter()? {
         let (key, record) = row?;
@@ -68,7 +68,7 @@ fn load_optional<R: Record>(
     Ok(records)
 }
 
-impl Indexed {
+impl IndexedTask {
     /// Returns the partial blocks that belong to this task's file, fit its layout and are not yet complete.
     fn valid_partial_blocks(&self, begun: BegunRecord) -> Vec<BegunBlock> {
         if begun.generation != self.record.generation {
@@ -93,7 +93,7 @@ pub(crate) fn indexed(
     record: &[u8],
     holds: &[u8],
     batches: Vec<NumberedBatch>,
-) -> Result<Indexed, Unreadable> {
+) -> Result<IndexedTask, Unreadable> {
     let record = unframe::<TaskRecord>(record);
     let holds = unframe::<Holds>(holds);
     let is_newer = record == Err(Unreadable::Newer)
@@ -120,7 +120,7 @@ pub(crate) fn indexed(
         .into_iter()
         .filter_map(|(_, batch)| batch.ok())
         .collect();
-    Ok(Indexed {
+    Ok(IndexedTask {
         task,
         record,
         have,

@@ -43,19 +43,19 @@ const SPARE_COPIES: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new
 /// The index on disk. One thread uses it at a time, which suffices because it is off the hot path of transfers.
 pub(super) struct Index {
     path: PathBuf,
-    slot: Mutex<Slot>,
+    slot: Mutex<DatabaseSlot>,
 }
 
 /// Holds the open database.
 #[derive(Default)]
-struct Slot {
+struct DatabaseSlot {
     /// `None` after a disk error. The next use reopens the database.
     database: Option<Database>,
     /// Whether the store is closed, which prevents reopening.
     is_closed: bool,
 }
 
-impl Slot {
+impl DatabaseSlot {
     fn take(&mut self, path: &Path) -> Result<Database, IndexError> {
         match self.database.take() {
             Some(database) => Ok(database),
@@ -66,7 +66,7 @@ impl Slot {
 }
 
 /// A task as loaded from the index.
-pub(super) struct Indexed {
+pub(super) struct IndexedTask {
     pub(super) task: TaskId,
     pub(super) record: TaskRecord,
     pub(super) have: BlockSet,
@@ -78,7 +78,7 @@ pub(super) struct Indexed {
 
 /// The contents of the index when it is opened.
 #[derive(Default)]
-pub(super) struct Loaded {
+pub(super) struct LoadedIndex {
     pub(super) tasks: Backlog,
     /// Tasks that a newer release stored, in records that this one cannot read.
     pub(super) newer: Vec<TaskId>,
@@ -176,7 +176,7 @@ impl IndexError {
 impl Index {
     /// Opens the index in `folder`. A damaged index is moved aside and replaced by an empty one. An I/O error leaves
     /// the file untouched.
-    pub(super) fn open(folder: &Path) -> Result<(Self, Loaded), IndexError> {
+    pub(super) fn open(folder: &Path) -> Result<(Self, LoadedIndex), IndexError> {
         let path = folder.join(INDEX_FILE);
         let open = || -> Result<_, IndexError> {
             let database = open_database(&path)?;
@@ -192,13 +192,13 @@ impl Index {
                 // Both fail if there is no file. Opening reports any remaining problem.
                 let _ = fs::rename(&path, folder.join(ASIDE_FILE));
                 let _ = fs::remove_file(&path);
-                (open_database(&path)?, Loaded::default())
+                (open_database(&path)?, LoadedIndex::default())
             }
         };
         Ok((
             Self {
                 path,
-                slot: Mutex::new(Slot {
+                slot: Mutex::new(DatabaseSlot {
                     database: Some(database),
                     is_closed: false,
                 }),
@@ -209,7 +209,7 @@ impl Index {
 
     /// Closes the database even if references to the index remain.
     pub(super) fn close(&self) {
-        let closed = Slot {
+        let closed = DatabaseSlot {
             database: None,
             is_closed: true,
         };
@@ -242,7 +242,7 @@ impl Index {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slot> {
+    fn lock(&self) -> MutexGuard<'_, DatabaseSlot> {
         self.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -7,7 +7,7 @@ use dfnode_tracker::TaskId;
 use redb::{ReadTransaction, ReadableDatabase as _, ReadableTable as _};
 use tracing::warn;
 
-use super::{BATCHES, Changes, HAVE, Index, IndexError, Indexed, TASKS, guarded, indexed};
+use super::{BATCHES, Changes, HAVE, Index, IndexError, IndexedTask, TASKS, guarded, indexed};
 use crate::blocks::files::unlink;
 use crate::record::unframe;
 
@@ -38,7 +38,7 @@ impl Index {
     }
 
     /// One task, if all of its rows are intact.
-    pub(crate) fn get(&self, task: TaskId) -> Option<Indexed> {
+    pub(crate) fn get(&self, task: TaskId) -> Option<IndexedTask> {
         self.read_or_discard(|transaction| {
             let key = task.as_bytes();
             let (tasks, have) = (

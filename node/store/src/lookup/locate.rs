@@ -9,7 +9,7 @@ use crate::{Store, TaskSummary, version_id};
 
 /// A whole version of a file.
 #[derive(Debug, Clone)]
-pub struct Located {
+pub struct LocatedVersion {
     /// The version.
     pub version: VersionId,
     /// When the source last named it, by the [store's clock](Store::clock).
@@ -33,7 +33,7 @@ pub enum Location {
     InPack,
 }
 
-impl Located {
+impl LocatedVersion {
     /// The pack that has it, unless it is a task of its own.
     pub fn pack(&self) -> Option<TaskId> {
         (self.location == Location::InPack).then_some(self.holder)
@@ -65,19 +65,23 @@ impl Located {
 impl Store {
     /// Finds all of a file in this `version`, or else in the one that the source has named last. Of equal copies it
     /// prefers a task to a pack. It blocks briefly if a pack has the file.
-    pub fn locate(&self, file: TaskId, version: Option<VersionId>) -> Option<Located> {
-        let as_task = |id, location| Located::of_task(&self.summary(id)?, location);
-        let in_pack = || self.find_in_pack(file).as_ref().map(Located::of_pack);
+    pub fn locate(&self, file: TaskId, version: Option<VersionId>) -> Option<LocatedVersion> {
+        let as_task = |id, location| LocatedVersion::of_task(&self.summary(id)?, location);
+        let in_pack = || {
+            self.find_in_pack(file)
+                .as_ref()
+                .map(LocatedVersion::of_pack)
+        };
         let own = as_task(file, Location::Own);
         if let Some(version) = version {
-            let is_it = |it: &Located| it.version == version;
+            let is_it = |it: &LocatedVersion| it.version == version;
             return own
                 .filter(is_it)
                 .or_else(|| as_task(version_id(file, version), Location::Aside).filter(is_it))
                 .or_else(|| in_pack().filter(is_it));
         }
-        let age = |it: &Located| self.clock().age_of(it.validated_at_ms);
-        let replaces_own = |packed: &Located| {
+        let age = |it: &LocatedVersion| self.clock().age_of(it.validated_at_ms);
+        let replaces_own = |packed: &LocatedVersion| {
             own.as_ref()
                 .is_none_or(|own| own.version != packed.version && age(packed) <= age(own))
         };

@@ -55,7 +55,7 @@ pub(crate) fn output_limit() -> usize {
 
 /// The tasks that have an outside file.
 #[derive(Default)]
-pub(crate) struct Registry {
+pub(crate) struct OutsideTasks {
     /// Locked before the catalog and before a task's state.
     lists: Mutex<Lists>,
     added: Notify,
@@ -91,7 +91,7 @@ impl Lists {
     }
 }
 
-impl Registry {
+impl OutsideTasks {
     fn writes_once(&self) -> bool {
         self.writes_once.load(Ordering::Relaxed)
     }

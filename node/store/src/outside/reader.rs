@@ -9,7 +9,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::DraftPermit;
 use super::fallback::Fallback;
-use crate::blocks::writer::{Job, Part};
+use crate::blocks::writer::{Part, WriteJob};
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::{Progress, Store};
@@ -102,7 +102,7 @@ impl Store {
                     if entry.queue_recalled(block, bytes) {
                         let (entry, part) = (Arc::clone(&entry), Part::Whole);
                         inner.queue.count_waiting(length, 0);
-                        inner.queue.push([Job { entry, block, part }]);
+                        inner.queue.push([WriteJob { entry, block, part }]);
                     }
                 }
                 lost

@@ -26,7 +26,7 @@ use super::identity::{Identity, may_be_planted};
 use crate::blocks::files::{current_path, own_path, unlink};
 use crate::containerd::layout::finished_path;
 use crate::entry::{Digests, Entry, MAX_TWINS, OutsideMode};
-use crate::index::Indexed;
+use crate::index::IndexedTask;
 use crate::inner::Inner;
 
 /// How long a start waits for a path, which may lead through a file system that hangs.
@@ -195,7 +195,7 @@ pub(crate) fn sync(entry: &Entry) -> io::Result<()> {
 
 /// Opens the outside files of a restored task, and adds their blocks to `found`. Returns `false` if the task was only a
 /// reference to files that are gone. Blocking.
-pub(crate) fn restore(inner: &Inner, found: &mut Indexed) -> bool {
+pub(crate) fn restore(inner: &Inner, found: &mut IndexedTask) -> bool {
     let Some(entry) = inner.entry(found.task) else {
         return true;
     };

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::reader::MIN_LARGE_BYTES;
-use crate::blocks::writer::{Job, Part};
+use crate::blocks::writer::{Part, WriteJob};
 use crate::entry::{BlockLocation, Entry};
 use crate::inner::Inner;
 use crate::{ReservationNeeds, ReserveError, WriteFailure};
@@ -109,7 +109,7 @@ impl Inner {
             let _ = self.admit(entry, None);
         }
         let waiting = entry.end_draft_wait();
-        self.queue.push(waiting.into_iter().map(|block| Job {
+        self.queue.push(waiting.into_iter().map(|block| WriteJob {
             entry: Arc::clone(entry),
             block,
             part: Part::Whole,

@@ -93,11 +93,11 @@ impl Record for Holds {
     const KIND: Kind = Kind::Have;
 
     fn body(&self) -> Vec<u8> {
-        wire::encode_body(&v1::Have::from(self))
+        wire::encode_body(&v1::HeldBlocks::from(self))
     }
 
     fn from_body(_version: u8, body: &[u8]) -> Result<Self, Unreadable> {
-        decode::<v1::Have>(body).map(Into::into)
+        decode::<v1::HeldBlocks>(body).map(Into::into)
     }
 }
 
@@ -105,11 +105,11 @@ impl Record for SignedBatch {
     const KIND: Kind = Kind::Batch;
 
     fn body(&self) -> Vec<u8> {
-        wire::encode_body(&v1::Batch::from(self))
+        wire::encode_body(&v1::SignedDigests::from(self))
     }
 
     fn from_body(_version: u8, body: &[u8]) -> Result<Self, Unreadable> {
-        decode::<v1::Batch>(body).map(Into::into)
+        decode::<v1::SignedDigests>(body).map(Into::into)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Version 1 of the records, as commit 1520573 writes them. The golden records pin every byte.
 //!
-//! The conversions name every field and avoid `..`, so a new field in a tracker type or in [`About`] causes a compile
+//! The conversions name every field and avoid `..`, so a new field in a tracker type or in [`OriginInfo`] causes a compile
 //! error here. Storing that field requires a new record kind or version.
 
 use std::collections::BTreeSet;
@@ -19,13 +19,13 @@ pub(super) struct Task {
     used_at_ms: u64,
     complete: bool,
     meta: Meta,
-    about: About,
+    about: OriginInfo,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Meta {
     version: [u8; 32],
-    layout: Layout,
+    layout: BlockLayout,
     validators: Validators,
     digest: Option<Digest>,
     public: bool,
@@ -34,7 +34,7 @@ struct Meta {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Layout {
+struct BlockLayout {
     length: Option<u64>,
     piece_bytes: u32,
     block_bytes: u32,
@@ -54,7 +54,7 @@ enum Digest {
 }
 
 #[derive(Serialize, Deserialize)]
-struct About {
+struct OriginInfo {
     url: Option<String>,
     digest: Option<Digest>,
     credentialed: bool,
@@ -63,7 +63,7 @@ struct About {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Have {
+pub(super) enum HeldBlocks {
     Nothing,
     All,
     Runs(Vec<Range<u32>>),
@@ -71,7 +71,7 @@ pub(super) enum Have {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Batch {
+pub(super) struct SignedDigests {
     version: [u8; 32],
     signer: [u8; 32],
     first: u32,
@@ -129,7 +129,7 @@ impl From<&dfnode_tracker::Meta> for Meta {
         } = meta;
         Self {
             version: *version.as_bytes(),
-            layout: Layout {
+            layout: BlockLayout {
                 length: layout.length(),
                 piece_bytes: layout.piece_bytes(),
                 block_bytes: layout.block_bytes(),
@@ -165,11 +165,11 @@ impl TryFrom<Meta> for dfnode_tracker::Meta {
     }
 }
 
-impl TryFrom<Layout> for dfnode_tracker::Layout {
+impl TryFrom<BlockLayout> for dfnode_tracker::Layout {
     type Error = Unreadable;
 
     /// Accepts the layout derived from the file's length, or that of a stream.
-    fn try_from(stored: Layout) -> Result<Self, Unreadable> {
+    fn try_from(stored: BlockLayout) -> Result<Self, Unreadable> {
         let stream = Self::of_stream();
         let possible = match stored.length {
             Some(length) => [Self::of_length(length), Some(stream.ended_at(length))],
@@ -204,7 +204,7 @@ impl From<Digest> for dfnode_tracker::Digest {
     }
 }
 
-impl From<&KnownAbout> for About {
+impl From<&KnownAbout> for OriginInfo {
     fn from(about: &KnownAbout) -> Self {
         let KnownAbout {
             url,
@@ -223,8 +223,8 @@ impl From<&KnownAbout> for About {
     }
 }
 
-impl From<About> for KnownAbout {
-    fn from(stored: About) -> Self {
+impl From<OriginInfo> for KnownAbout {
+    fn from(stored: OriginInfo) -> Self {
         Self {
             url: stored.url,
             digest: stored.digest.map(Into::into),
@@ -235,7 +235,7 @@ impl From<About> for KnownAbout {
     }
 }
 
-impl From<&Holds> for Have {
+impl From<&Holds> for HeldBlocks {
     fn from(holds: &Holds) -> Self {
         match holds {
             Holds::Nothing => Self::Nothing,
@@ -246,18 +246,18 @@ impl From<&Holds> for Have {
     }
 }
 
-impl From<Have> for Holds {
-    fn from(stored: Have) -> Self {
+impl From<HeldBlocks> for Holds {
+    fn from(stored: HeldBlocks) -> Self {
         match stored {
-            Have::Nothing => Self::Nothing,
-            Have::All => Self::All,
-            Have::Runs(runs) => Self::Runs(runs),
-            Have::Bits(bits) => Self::Bits(bits),
+            HeldBlocks::Nothing => Self::Nothing,
+            HeldBlocks::All => Self::All,
+            HeldBlocks::Runs(runs) => Self::Runs(runs),
+            HeldBlocks::Bits(bits) => Self::Bits(bits),
         }
     }
 }
 
-impl From<&SignedBatch> for Batch {
+impl From<&SignedBatch> for SignedDigests {
     fn from(batch: &SignedBatch) -> Self {
         let SignedBatch {
             version,
@@ -276,8 +276,8 @@ impl From<&SignedBatch> for Batch {
     }
 }
 
-impl From<Batch> for SignedBatch {
-    fn from(stored: Batch) -> Self {
+impl From<SignedDigests> for SignedBatch {
+    fn from(stored: SignedDigests) -> Self {
         Self {
             version: VersionId::from_bytes(stored.version),
             signer: PeerId::from_bytes(stored.signer),

@@ -9,7 +9,7 @@ use std::fmt;
 use dfnode_tracker::{Holds, TaskId};
 
 use crate::StoredTask;
-use crate::index::Indexed;
+use crate::index::IndexedTask;
 use crate::record::{BegunRecord, Record, TaskRecord};
 
 /// The buffer gives memory back in steps of this size.
@@ -23,7 +23,7 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    pub(crate) fn push(&mut self, found: &Indexed) {
+    pub(crate) fn push(&mut self, found: &IndexedTask) {
         for batch in found.batches.iter().rev() {
             self.push_record(batch);
         }
@@ -39,7 +39,7 @@ impl Backlog {
         self.tasks += 1;
     }
 
-    pub(crate) fn pop(&mut self) -> Option<Indexed> {
+    pub(crate) fn pop(&mut self) -> Option<IndexedTask> {
         self.tasks = self.tasks.checked_sub(1)?;
         let task = TaskId::from_bytes(self.pop_array());
         let next_batch = u64::from_le_bytes(self.pop_array());
@@ -52,7 +52,7 @@ impl Backlog {
         if self.bytes.capacity() - self.bytes.len() >= SHRINK_BYTES {
             self.bytes.shrink_to_fit();
         }
-        Some(Indexed {
+        Some(IndexedTask {
             task,
             record,
             have,

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use crate::blocks::files::read_range;
 use crate::entry::Digests;
-use crate::index::Indexed;
+use crate::index::IndexedTask;
 use crate::inner::Inner;
 
 /// The unit of [`MetadataExt::blocks`](std::os::unix::fs::MetadataExt::blocks).
@@ -34,7 +34,7 @@ pub(crate) fn is_lent(path: &Path) -> bool {
 /// Fills the task's own file at `path` from its lent file, and reduces `found` to the blocks that it then has.
 ///
 /// The caller removes the link afterwards, so an interrupted copy continues at the next start. Blocking.
-pub(crate) fn copy_back(inner: &Inner, path: &Path, found: &mut Indexed) {
+pub(crate) fn copy_back(inner: &Inner, path: &Path, found: &mut IndexedTask) {
     let (task, url) = (found.task, found.record.about.url.clone());
     info!(task = %task.short(), url, "copying a cached file that is hard-linked to an output; the output stays as it is");
     let mut kept = BlockSet::new();
@@ -46,7 +46,12 @@ pub(crate) fn copy_back(inner: &Inner, path: &Path, found: &mut Indexed) {
 }
 
 /// Adds each block to `kept` once the task's own file has it.
-fn copy_blocks(inner: &Inner, path: &Path, found: &Indexed, kept: &mut BlockSet) -> io::Result<()> {
+fn copy_blocks(
+    inner: &Inner,
+    path: &Path,
+    found: &IndexedTask,
+    kept: &mut BlockSet,
+) -> io::Result<()> {
     let (layout, digests) = (found.record.meta.layout, Digests::of(&found.batches));
     let read = |file: &File, block| {
         let bytes = read_range(file, &layout.range_of(block), true).ok()??;

@@ -20,7 +20,7 @@ use crate::blocks::files::{for_task_files, unlink};
 use crate::entry::Entry;
 use crate::error::OpenError;
 use crate::holds::recovery;
-use crate::index::{Index, Indexed};
+use crate::index::{Index, IndexedTask};
 use crate::inner::Inner;
 use crate::outside::record;
 use crate::{StoreConfig, StoreEvent};
@@ -131,7 +131,7 @@ pub(crate) fn reopen(
 
 /// Leaves a task whose own file is too short to its outside file, and returns whether it has one. A crash leaves such a task
 /// just after the copy has given way. A held task has the spare index instead.
-fn forget_own_blocks(inner: &Inner, path: &Path, found: &mut Indexed) -> bool {
+fn forget_own_blocks(inner: &Inner, path: &Path, found: &mut IndexedTask) -> bool {
     if inner.catalog().is_held(found.task) || !record::exists(path) {
         return false;
     }
@@ -140,7 +140,7 @@ fn forget_own_blocks(inner: &Inner, path: &Path, found: &mut Indexed) -> bool {
 }
 
 /// Whether the digests of all blocks are there.
-fn is_signed(found: &Indexed) -> bool {
+fn is_signed(found: &IndexedTask) -> bool {
     let mut unsigned = BlockSet::all(found.record.meta.layout.blocks().unwrap_or(0));
     for batch in &found.batches {
         unsigned.remove_run(batch.run());
@@ -179,7 +179,7 @@ fn unlink_second_names<'a>(inner: &Inner, unlisted: impl Iterator<Item = &'a Pat
 }
 
 /// Enters a task. Returns `false` if it is only a reference to files that cannot be opened.
-fn restore(inner: &Inner, found: &mut Indexed, tasks: &mut Backlog) -> bool {
+fn restore(inner: &Inner, found: &mut IndexedTask, tasks: &mut Backlog) -> bool {
     let path = inner.path_of(found.task, found.record.generation);
     let has_outside = record::exists(&path);
     let restored = |unwritten| Entry::restored(found, path, unwritten);
@@ -199,7 +199,7 @@ fn restore(inner: &Inner, found: &mut Indexed, tasks: &mut Backlog) -> bool {
 }
 
 /// Schedules the sync that the earlier process may have left undone, because only a sync reports a failed write.
-fn defer_if_recent(inner: &Inner, found: &Indexed) {
+fn defer_if_recent(inner: &Inner, found: &IndexedTask) {
     if ambient::unix_millis().abs_diff(found.record.used_at_ms) < MAYBE_UNSYNCED_MS
         && !inner.catalog().is_held(found.task)
         && let Some(entry) = inner.entry(found.task)
@@ -211,7 +211,7 @@ fn defer_if_recent(inner: &Inner, found: &Indexed) {
 }
 
 fn restore_from_spare(inner: &Inner, task: TaskId, tasks: &mut Backlog) {
-    let is_here = |it: &Indexed| is_long_enough(&inner.path_of(task, it.record.generation), it);
+    let is_here = |it: &IndexedTask| is_long_enough(&inner.path_of(task, it.record.generation), it);
     if let Some(mut found) = recovery::spare_row(inner, task).filter(is_here)
         && restore(inner, &mut found, tasks)
         && let Some(entry) = inner.entry(task)
@@ -322,7 +322,7 @@ fn task_files(
 }
 
 /// Whether the file is long enough for its indexed blocks.
-fn is_long_enough(path: &Path, found: &Indexed) -> bool {
+fn is_long_enough(path: &Path, found: &IndexedTask) -> bool {
     let layout = found.record.meta.layout;
     let last = found
         .have

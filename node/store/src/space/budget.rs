@@ -14,7 +14,7 @@ use crate::{DEFAULT_SHARE_SPACE, Portion, Store, StoreConfig};
 
 /// The limits on what a host keeps, at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Space {
+pub struct SpaceLimits {
     /// What the cache has, plus the free space above the floor.
     pub disk_bytes: u64,
     /// The quota.
@@ -25,7 +25,7 @@ pub struct Space {
     pub for_shares: Portion,
 }
 
-impl Space {
+impl SpaceLimits {
     /// A fixed quota on a disk without an end.
     pub const fn fixed(cache_bytes: u64) -> Self {
         Self {
@@ -95,7 +95,7 @@ fn rounded_up(bytes: u64) -> String {
 #[doc(hidden)]
 impl Store {
     /// Measures the limits on what this host keeps.
-    pub async fn space(&self) -> Space {
+    pub async fn space(&self) -> SpaceLimits {
         let inner = Arc::clone(self.inner());
         let free = spawn_blocking(move || inner.free_bytes()).await;
         // This fails only while the runtime stops.
@@ -129,7 +129,7 @@ impl Catalog {
 }
 
 impl Inner {
-    pub(crate) fn space(&self, free: u64) -> Space {
+    pub(crate) fn space(&self, free: u64) -> SpaceLimits {
         let config = self.config();
         let written = {
             let catalog = self.catalog();
@@ -137,7 +137,7 @@ impl Inner {
                 .used_bytes()
                 .saturating_sub(catalog.unwritten_bytes())
         };
-        Space {
+        SpaceLimits {
             disk_bytes: written
                 .saturating_add(free)
                 .saturating_sub(config.free_floor_bytes),

@@ -22,7 +22,7 @@ use dfnode_base::disk::largest_file;
 use dfnode_tracker::TaskId;
 
 use crate::StoreConfig;
-use crate::catalog::{Candidate, Catalog};
+use crate::catalog::{Catalog, EvictionCandidate};
 use crate::entry::Entry;
 use crate::error::ReserveError;
 
@@ -35,7 +35,8 @@ impl Catalog {
     pub(crate) fn victim_beyond(&self, room: u64, is_crowded: bool) -> Option<TaskId> {
         let oldest = ambient::unix_millis().saturating_sub(GRACE_PERIOD_MS);
         // The grace period restarts with the node, because interrupted downloads will resume.
-        let is_stale = |one: &Candidate| is_crowded || one.used_at_ms.max(self.opened_ms) <= oldest;
+        let is_stale =
+            |one: &EvictionCandidate| is_crowded || one.used_at_ms.max(self.opened_ms) <= oldest;
         // An oversized task is evicted first, so that it does not push out the others.
         let large = self.least_used_large().filter(is_stale);
         let least = || {

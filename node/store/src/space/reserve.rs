@@ -9,7 +9,7 @@ use dfnode_tracker::eviction::EvictionClass;
 use dfnode_tracker::{Meta, TaskId};
 use tokio::time::Instant;
 
-use crate::entry::Opening;
+use crate::entry::ReservationState;
 use crate::inner::Inner;
 use crate::{About, Portion, ReservationNeeds, ReserveError, SpaceWatches, Store, disk_bytes};
 
@@ -64,12 +64,12 @@ impl Store {
                 more.await.unwrap_or(Err(ReserveError::Gone))?;
             }
             let opened = opened
-                .wait_for(|opening| *opening != Opening::Pending)
+                .wait_for(|opening| *opening != ReservationState::Pending)
                 .await;
             match opened.as_deref() {
-                Ok(Opening::Ready) => Ok(()),
-                Ok(Opening::Failed(error)) => Err(error.clone()),
-                Ok(Opening::Pending) | Err(_) => Err(ReserveError::Gone),
+                Ok(ReservationState::Ready) => Ok(()),
+                Ok(ReservationState::Failed(error)) => Err(error.clone()),
+                Ok(ReservationState::Pending) | Err(_) => Err(ReserveError::Gone),
             }
         }
     }
@@ -93,16 +93,16 @@ impl Store {
     pub fn pin(&self, task: TaskId) -> Pin {
         self.inner().catalog().note_caller(task);
         self.touch(task);
-        self.new_pin(task, Purpose::Use)
+        self.new_pin(task, GuardPurpose::Use)
     }
 
     /// Like [`pin`](Self::pin), but does not update the last-use time. Meant for frequent calls.
     pub fn hold(&self, task: TaskId) -> Pin {
         self.inner().uploads().insert(task, Instant::now());
-        self.new_pin(task, Purpose::Upload)
+        self.new_pin(task, GuardPurpose::Upload)
     }
 
-    fn new_pin(&self, task: TaskId, purpose: Purpose) -> Pin {
+    fn new_pin(&self, task: TaskId, purpose: GuardPurpose) -> Pin {
         self.inner().catalog().pin(task);
         Pin {
             inner: Arc::clone(self.inner()),
@@ -182,11 +182,11 @@ impl Store {
 pub struct Pin {
     inner: Arc<Inner>,
     task: TaskId,
-    purpose: Purpose,
+    purpose: GuardPurpose,
 }
 
 #[derive(Clone, Copy)]
-enum Purpose {
+enum GuardPurpose {
     Use,
     Upload,
 }
@@ -202,8 +202,8 @@ impl std::fmt::Debug for Pin {
 impl Drop for Pin {
     fn drop(&mut self) {
         match self.purpose {
-            Purpose::Use => self.inner.touch(self.task),
-            Purpose::Upload => {}
+            GuardPurpose::Use => self.inner.touch(self.task),
+            GuardPurpose::Upload => {}
         }
         self.inner.unpin(self.task);
     }

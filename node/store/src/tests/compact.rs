@@ -72,7 +72,7 @@ async fn a_packed_file_is_verified_only_after_a_change() {
     let entry = store.inner().entry(task(1));
     assert_eq!(entry.unwrap().unverified(&(0..u64::MAX)).0, []);
     assert!(pack(&store).await.is_some());
-    let stamp = || entry::Stamp::from(&task_file(folder.path()).metadata().unwrap());
+    let stamp = || entry::FileStamp::from(&task_file(folder.path()).metadata().unwrap());
     let before = stamp();
     while stamp() == before {
         corrupt(folder.path(), 3 * 32_768);

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use super::header::BlockHeader;
-use crate::arrival::{Arrival, Arrivals, LinkBudget};
+use crate::arrival::{Arrival, EventSender, LinkBudget};
 use crate::connection::close::Close;
 use crate::link::Link;
 
@@ -29,7 +29,7 @@ pub(crate) async fn receive(
     chunks: &mut (impl ChunkSource + Send),
     link: &Link,
     block: BlockAnnouncement,
-    arrivals: &Arrivals,
+    arrivals: &EventSender,
 ) -> Result<bool, Close> {
     let entry = link.receiving().enter(&block.header);
     let mut incomplete = None;
@@ -52,7 +52,7 @@ async fn read_body(
     chunks: &mut impl ChunkSource,
     link: &Link,
     block: BlockAnnouncement,
-    arrivals: &Arrivals,
+    arrivals: &EventSender,
     incomplete: &mut Option<Body>,
 ) -> Result<(), BodyError> {
     let (from, header) = (link.peer(), block.header);
@@ -110,16 +110,16 @@ pub(crate) struct Receiving {
 }
 
 /// A block's registration in [`Receiving`], removed on drop.
-pub(crate) struct Entry<'a> {
+pub(crate) struct ReceiveGuard<'a> {
     receiving: &'a Receiving,
     token: CancellationToken,
 }
 
 impl Receiving {
-    fn enter(&self, header: &BlockHeader) -> Entry<'_> {
+    fn enter(&self, header: &BlockHeader) -> ReceiveGuard<'_> {
         let token = CancellationToken::new();
         self.entries.lock().push((*header, token.clone()));
-        Entry {
+        ReceiveGuard {
             receiving: self,
             token,
         }
@@ -134,13 +134,13 @@ impl Receiving {
     }
 }
 
-impl Entry<'_> {
+impl ReceiveGuard<'_> {
     async fn stopped(&self) {
         self.token.cancelled().await;
     }
 }
 
-impl Drop for Entry<'_> {
+impl Drop for ReceiveGuard<'_> {
     fn drop(&mut self) {
         // Tokens cannot be compared, so cancel this one and remove all cancelled tokens.
         self.token.cancel();

@@ -75,13 +75,13 @@ impl Throttle {
 pub(crate) struct Backlog([AtomicUsize; SIZES]);
 
 /// Counts a block in a [`Backlog`] until it is dropped.
-pub(crate) struct Queued<'a>(&'a AtomicUsize);
+pub(crate) struct BacklogGuard<'a>(&'a AtomicUsize);
 
 impl Backlog {
-    pub(crate) fn enter(&self, header: &BlockHeader) -> Queued<'_> {
+    pub(crate) fn enter(&self, header: &BlockHeader) -> BacklogGuard<'_> {
         let count = &self.0[size_index(header)];
         count.fetch_add(1, Ordering::Relaxed);
-        Queued(count)
+        BacklogGuard(count)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -94,7 +94,7 @@ impl Backlog {
     }
 }
 
-impl Drop for Queued<'_> {
+impl Drop for BacklogGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

@@ -58,7 +58,7 @@ use tokio::sync::Semaphore;
 pub use self::delta::{Base, DeltaRequest, DeltaScope};
 use self::frames::{Frames, Key, Slot};
 use self::link_speed::LinkSpeed;
-use self::sampling::{Kind, Sampling};
+use self::sampling::{FrameKind, Sampling};
 use self::search::Segment;
 use self::versions::Finders;
 pub use self::versions::Versions;
@@ -135,7 +135,7 @@ impl Compression {
             let frame = self.in_background(move || compress(&block, digest)).await;
             self.lock()
                 .sampling
-                .note((task, Kind::Compressed), frame.is_some());
+                .note((task, FrameKind::Compressed), frame.is_some());
             frame
         };
         slot.get_or_init(make).await.clone()
@@ -148,7 +148,7 @@ impl Compression {
         let (mut state, key) = (self.lock(), Key::Compressed(task, digest.0));
         state.frames.get(key).or_else(|| {
             let is_promising =
-                state.link.is_slow() && state.sampling.is_due((task, Kind::Compressed));
+                state.link.is_slow() && state.sampling.is_due((task, FrameKind::Compressed));
             is_promising.then(|| state.frames.add(key, length))
         })
     }
@@ -169,8 +169,8 @@ impl Compression {
             return Err(NoDelta::Off);
         }
         let kind = match &versions {
-            Some(versions) if of.offset >= versions.base_length() => Kind::Appended(of.base),
-            _ => Kind::Delta(of.base, reach),
+            Some(versions) if of.offset >= versions.base_length() => FrameKind::Appended(of.base),
+            _ => FrameKind::Delta(of.base, reach),
         };
         let (key, file) = (Key::Delta(of, reach, digest.0), (of.task, kind));
         let (slot, is_due) = {
@@ -280,7 +280,7 @@ impl Compression {
             for served in DeltaScope::ALL.into_iter().filter(|it| *it >= reach) {
                 state
                     .sampling
-                    .note((of.task, Kind::Delta(of.base, served)), true);
+                    .note((of.task, FrameKind::Delta(of.base, served)), true);
             }
         }
         let delta_bytes = delta.len();
@@ -303,7 +303,7 @@ impl Compression {
             .await?;
         if (self.is_enabled)() {
             let mut state = self.lock();
-            state.sampling.note((task, Kind::Compressed), true);
+            state.sampling.note((task, FrameKind::Compressed), true);
             // The key is the digest of what the frame really holds, so a wrong block is never passed on.
             let key = Key::Compressed(task, digest.0);
             let _already_there = state.frames.add(key, length).set(Some(frame));

@@ -14,11 +14,11 @@ const SAMPLE_EVERY: u32 = 24;
 const MAX_FILES: usize = 256;
 
 /// A task, and which of its frames are meant.
-type File = (TaskId, Kind);
+type File = (TaskId, FrameKind);
 
 /// The frames that are sampled together. Misses of one kind say nothing about another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     Compressed,
     Delta(Base, DeltaScope),
     /// Deltas of the blocks beyond the end of the base, which are often all new.
@@ -27,10 +27,10 @@ pub(super) enum Kind {
 
 /// The files whose last frame did not pay.
 #[derive(Default)]
-pub(super) struct Sampling(BTreeMap<File, Streak>);
+pub(super) struct Sampling(BTreeMap<File, MissStreak>);
 
 #[derive(Default)]
-struct Streak {
+struct MissStreak {
     misses: u32,
     skipped: u32,
 }

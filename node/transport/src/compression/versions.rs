@@ -11,7 +11,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_base::buffers::Buffer;
 use dfnode_tracker::TaskId;
 
-use super::search::{BaseReader, Finder, PROBE_BYTES, PROBES, Segment, differences, is_match};
+use super::search::{BaseReader, MatchFinder, PROBE_BYTES, PROBES, Segment, differences, is_match};
 use super::{Base, DeltaKey, NoDelta};
 
 /// The limit on files whose searches are remembered.
@@ -43,16 +43,16 @@ pub trait Versions: Clone + Send + Sync + 'static {
 /// The finders of the latest files, newest first.
 #[derive(Default)]
 pub(super) struct Finders {
-    latest: VecDeque<((TaskId, Base, u64), Arc<Finder>)>,
+    latest: VecDeque<((TaskId, Base, u64), Arc<MatchFinder>)>,
     was_used: bool,
 }
 
 impl Finders {
-    pub(super) fn get(&mut self, of: DeltaKey, length: u64) -> Arc<Finder> {
+    pub(super) fn get(&mut self, of: DeltaKey, length: u64) -> Arc<MatchFinder> {
         let file = (of.task, of.base, length);
         let place = self.latest.iter().position(|(it, _)| *it == file);
         let known = place.and_then(|place| self.latest.remove(place));
-        let finder = known.map_or_else(|| Arc::new(Finder::new(length)), |(_, finder)| finder);
+        let finder = known.map_or_else(|| Arc::new(MatchFinder::new(length)), |(_, finder)| finder);
         self.latest.truncate(MAX_FINDERS - 1);
         self.latest.push_front((file, Arc::clone(&finder)));
         self.was_used = true;
@@ -84,7 +84,7 @@ pub(super) fn is_similar(versions: &impl Versions, offset: u64, length: usize, s
 /// Searches the base for the block at `offset`. It fails if the block may lie in a part that cannot be read. Blocking.
 pub(super) fn search(
     versions: &impl Versions,
-    finder: &Finder,
+    finder: &MatchFinder,
     block: &[u8],
     offset: u64,
 ) -> Result<Option<Vec<Segment>>, NoDelta> {

@@ -14,7 +14,7 @@ use super::handshakes::{Decision, HandshakePermit};
 use super::{admission, endpoint};
 use crate::crypto::tls;
 use crate::link::Link;
-use crate::links::{KEPT, MAX_LINKS, Registration};
+use crate::links::{KEPT, MAX_LINKS, RegisterOutcome};
 use crate::net::demux;
 use crate::streams::request_reply;
 use crate::{Shared, probe};
@@ -133,9 +133,9 @@ impl Shared {
         }
         let (link, streams) = Link::new(admitted, Clock::now());
         let before = match self.links.enter(&link, decides) {
-            Registration::Kept(before) => before,
-            Registration::Duplicate => return Err(refuse(&link, Close::Duplicate)),
-            Registration::Full => return Err(refuse(&link, Close::Busy)),
+            RegisterOutcome::Kept(before) => before,
+            RegisterOutcome::Duplicate => return Err(refuse(&link, Close::Duplicate)),
+            RegisterOutcome::Full => return Err(refuse(&link, Close::Busy)),
         };
         let first = decides.then(|| Bytes::from_static(&[KEPT]));
         tracing::debug!(peer = %link.peer().short(), addr = %link.remote(), "linked");

@@ -26,7 +26,7 @@ const MAX_SENDERS: usize = 32_768;
 
 /// One start of one sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sender {
+pub(crate) struct SenderSession {
     pub(crate) from: PeerId,
     pub(crate) salt: [u8; 8],
 }
@@ -37,21 +37,21 @@ pub(crate) struct Sender {
 /// `young`.
 #[derive(Debug, Default)]
 pub(crate) struct SeenCounters {
-    young: HashMap<PeerId, Record>,
-    old: HashMap<PeerId, Record>,
+    young: HashMap<PeerId, SenderHistory>,
+    old: HashMap<PeerId, SenderHistory>,
 }
 
 #[derive(Clone, Debug)]
-struct Record {
+struct SenderHistory {
     addr: SocketAddr,
     /// The sender's advertised addresses, if it has announced any since its first packet.
     advertised: Vec<SocketAddr>,
     /// The start that `addr` belongs to comes last.
-    starts: Vec<Start>,
+    starts: Vec<ReplayWindow>,
 }
 
 #[derive(Clone, Debug)]
-struct Start {
+struct ReplayWindow {
     salt: [u8; 8],
     heard: Now,
     highest: u64,
@@ -61,7 +61,7 @@ struct Start {
 
 impl SeenCounters {
     /// Whether this counter was already received or is older than the window.
-    pub(crate) fn has(&self, sender: &Sender, counter: u64) -> bool {
+    pub(crate) fn has(&self, sender: &SenderSession, counter: u64) -> bool {
         self.record(&sender.from)
             .and_then(|record| record.start(sender))
             .is_some_and(|start| start.has(counter))
@@ -71,16 +71,19 @@ impl SeenCounters {
     pub(crate) fn note(
         &mut self,
         now: Now,
-        sender: Sender,
+        sender: SenderSession,
         counter: u64,
         addr: SocketAddr,
     ) -> bool {
         self.make_young(&sender.from);
-        let record = self.young.entry(sender.from).or_insert_with(|| Record {
-            addr,
-            advertised: Vec::new(),
-            starts: Vec::with_capacity(1),
-        });
+        let record = self
+            .young
+            .entry(sender.from)
+            .or_insert_with(|| SenderHistory {
+                addr,
+                advertised: Vec::new(),
+                starts: Vec::with_capacity(1),
+            });
         record.note(now, &sender, counter, addr)
     }
 
@@ -104,7 +107,7 @@ impl SeenCounters {
         }
     }
 
-    fn record(&self, peer: &PeerId) -> Option<&Record> {
+    fn record(&self, peer: &PeerId) -> Option<&SenderHistory> {
         self.young.get(peer).or_else(|| self.old.get(peer))
     }
 
@@ -123,12 +126,12 @@ impl SeenCounters {
     }
 }
 
-impl Record {
-    fn start(&self, sender: &Sender) -> Option<&Start> {
+impl SenderHistory {
+    fn start(&self, sender: &SenderSession) -> Option<&ReplayWindow> {
         self.starts.iter().find(|start| start.salt == sender.salt)
     }
 
-    fn note(&mut self, now: Now, sender: &Sender, counter: u64, addr: SocketAddr) -> bool {
+    fn note(&mut self, now: Now, sender: &SenderSession, counter: u64, addr: SocketAddr) -> bool {
         let known = self
             .starts
             .iter()
@@ -140,11 +143,11 @@ impl Record {
         let is_ahead = known.is_none_or(|at| counter > self.starts[at].highest);
         let mut start = match known {
             Some(at) => self.starts.remove(at),
-            None => Start::new(sender.salt, now, counter),
+            None => ReplayWindow::new(sender.salt, now, counter),
         };
         start.note(now, counter);
         let was_newest = known == Some(self.starts.len());
-        let is_live = |newest: &Start| now.saturating_since(newest.heard) < ALIVE;
+        let is_live = |newest: &ReplayWindow| now.saturating_since(newest.heard) < ALIVE;
         let has_moved = || self.advertised.contains(&addr) && !self.advertised.contains(&self.addr);
         let leads =
             was_newest || is_ahead && (!self.starts.last().is_some_and(is_live) || has_moved());
@@ -164,7 +167,7 @@ impl Record {
     }
 }
 
-impl Start {
+impl ReplayWindow {
     fn new(salt: [u8; 8], now: Now, counter: u64) -> Self {
         let mut start = Self {
             salt,
@@ -218,10 +221,10 @@ mod tests {
 
     const NOW: Now = Now::from_micros(1_000_000);
 
-    fn sender(number: u32, salt: u8) -> Sender {
+    fn sender(number: u32, salt: u8) -> SenderSession {
         let mut bytes = [0; 32];
         bytes[..4].copy_from_slice(&number.to_le_bytes());
-        Sender {
+        SenderSession {
             from: PeerId::from_bytes(bytes),
             salt: [salt; 8],
         }

@@ -15,7 +15,7 @@ use dfnode_gossip::PeerId;
 use parking_lot::Mutex;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, Tag, UnboundKey};
 
-use super::replay::{SeenCounters, Sender};
+use super::replay::{SeenCounters, SenderSession};
 use crate::cluster_key::ClusterKeys;
 
 const KEY_CONTEXT: &str = "dfnode 1 sealed packets";
@@ -157,7 +157,7 @@ impl Seal {
         if from == self.me {
             return Err(OpenError::OwnEcho);
         }
-        let sender = Sender { from, salt };
+        let sender = SenderSession { from, salt };
         if self.seen.lock().has(&sender, counter) {
             return Err(OpenError::Replayed);
         }
@@ -181,7 +181,7 @@ impl Seal {
 
     fn decrypt(
         &self,
-        sender: &Sender,
+        sender: &SenderSession,
         counter: u64,
         header: &[u8; BODY_AT],
         text: &mut [u8],

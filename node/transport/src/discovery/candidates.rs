@@ -69,14 +69,14 @@ pub(crate) struct Candidates {
     due: Option<Now>,
     alone: bool,
     last_try: Option<Now>,
-    pings: Pings,
+    pings: PingSchedule,
     /// Random state for jitter, so that nodes that lost each other do not retry in step.
     rng_state: u64,
 }
 
 /// The ping schedule. Pings find live nodes among thousands of addresses in seconds; dials would take minutes.
 #[derive(Debug)]
-struct Pings {
+struct PingSchedule {
     waiting: VecDeque<SocketAddr>,
     last: Option<Now>,
     /// How often all addresses were pinged again.
@@ -106,7 +106,7 @@ impl Candidates {
             due: None,
             alone: true,
             last_try: None,
-            pings: Pings {
+            pings: PingSchedule {
                 waiting: VecDeque::new(),
                 last: None,
                 rounds: 0,

@@ -29,12 +29,12 @@ const MAX_FILE_BYTES: u64 = 64 * 1024;
 #[derive(Debug, Clone)]
 pub struct Remembered {
     path: PathBuf,
-    ours: Section,
-    others: Vec<Section>,
+    ours: SavedCluster,
+    others: Vec<SavedCluster>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Section {
+struct SavedCluster {
     cluster: String,
     targets: Vec<JoinTarget>,
     addrs: Vec<SocketAddr>,
@@ -50,9 +50,10 @@ impl Remembered {
             }
             Vec::new()
         });
-        let is_ours = |section: &Section| keys.accepted().any(|key| id(key) == section.cluster);
+        let is_ours =
+            |section: &SavedCluster| keys.accepted().any(|key| id(key) == section.cluster);
         let found = others.iter().position(is_ours);
-        let ours = Section {
+        let ours = SavedCluster {
             cluster: id(keys.current()),
             ..found.map_or_default(|at| others.remove(at))
         };
@@ -109,7 +110,7 @@ impl Remembered {
         private_file::replace(&self.path, (lines.join("\n") + "\n").as_bytes())
     }
 
-    fn sections(&self) -> impl Iterator<Item = &Section> {
+    fn sections(&self) -> impl Iterator<Item = &SavedCluster> {
         std::iter::once(&self.ours).chain(&self.others)
     }
 }
@@ -138,13 +139,13 @@ fn id(key: &Token) -> String {
     hex::encode(&key.derive("dfnode 1 remembered cluster")[..8])
 }
 
-fn read(path: &Path) -> io::Result<Vec<Section>> {
+fn read(path: &Path) -> io::Result<Vec<SavedCluster>> {
     let text = private_file::read(path, MAX_FILE_BYTES)?;
     let mut lines = text.lines();
     if lines.next() != Some(HEADER) {
         return Err(io::Error::other("the format is unknown"));
     }
-    let (mut sections, mut section) = (Vec::new(), Section::default());
+    let (mut sections, mut section) = (Vec::new(), SavedCluster::default());
     for line in lines {
         if let Some(cluster) = line.strip_prefix("cluster ") {
             sections.push(std::mem::take(&mut section));
@@ -156,7 +157,7 @@ fn read(path: &Path) -> io::Result<Vec<Section>> {
         }
     }
     sections.push(section);
-    sections.retain(|section| *section != Section::default());
+    sections.retain(|section| *section != SavedCluster::default());
     Ok(sections)
 }
 

@@ -29,7 +29,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Performs the TLS handshake for outgoing and incoming lanes.
 #[derive(Clone, Debug)]
-pub(crate) struct Opener {
+pub(crate) struct LaneHandshaker {
     pub(crate) tls: LaneTls,
     pub(super) spread: LaneScaler,
     pub(crate) budget: Arc<LaneBudget>,
@@ -37,14 +37,14 @@ pub(crate) struct Opener {
 
 /// An authenticated TCP connection.
 pub(crate) struct Lane {
-    pub(super) wire: Wire,
+    pub(super) wire: LaneStream,
     /// Whether the acceptor reads several lanes of a link at once.
     pub(super) allows_more: bool,
     _permit: OwnedSemaphorePermit,
 }
 
 /// A lane's connection, by protocol.
-pub(super) enum Wire {
+pub(super) enum LaneStream {
     V1(Box<Stream>),
     Framed(Box<RecordReader>, Box<RecordWriter>),
 }
@@ -57,9 +57,9 @@ impl Lane {
         let allows_more = matches!(protocol, Some(LANE_5_AEGIS | LANE_5_GCM));
         let wire = if let Some(suite) = protocol.and_then(Suite::of_protocol) {
             let (read, write) = Box::pin(framed::start(stream, suite)).await?;
-            Wire::Framed(Box::new(read), Box::new(write))
+            LaneStream::Framed(Box::new(read), Box::new(write))
         } else {
-            Wire::V1(Box::new(stream))
+            LaneStream::V1(Box::new(stream))
         };
         Ok(Self {
             wire,
@@ -69,7 +69,7 @@ impl Lane {
     }
 }
 
-impl Opener {
+impl LaneHandshaker {
     pub(crate) fn new(tls: LaneTls, spread: LaneScaler) -> Self {
         Self {
             tls,

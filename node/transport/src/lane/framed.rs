@@ -104,14 +104,14 @@ impl AnswerReader for RecordReader {
 }
 
 /// The answers that have yet to be sent.
-struct Answers {
+struct PendingAcks {
     writer: RecordWriter,
     owed: Vec<u8>,
     /// The payload bytes of the blocks that have begun since the last answer was sent.
     bytes: usize,
 }
 
-impl Answers {
+impl PendingAcks {
     async fn send(&mut self) -> io::Result<()> {
         if !self.owed.is_empty() {
             let contents: Vec<_> = self.owed.chunks(1).map(|it| (Kind::Answer, it)).collect();
@@ -126,7 +126,7 @@ impl Answers {
 /// The receiving end.
 pub(super) struct Reader {
     blocks: RecordReader,
-    answers: Answers,
+    answers: PendingAcks,
     /// The payload bytes of the current block that are still to come.
     remaining: usize,
     /// Whether a record failed. Anybody on the path can cause that, so it ends the lane and blames nobody.
@@ -137,7 +137,7 @@ impl Reader {
     pub(super) const fn new(blocks: RecordReader, answers: RecordWriter) -> Self {
         Self {
             blocks,
-            answers: Answers {
+            answers: PendingAcks {
                 writer: answers,
                 owed: Vec::new(),
                 bytes: 0,

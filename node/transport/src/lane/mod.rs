@@ -30,7 +30,7 @@ mod v1;
 
 pub use self::budget::{LaneBudget, MAX_LANES};
 pub(super) use self::cipher::has_fast_aegis;
-pub(super) use self::connection::{Lane, Opener};
+pub(super) use self::connection::{Lane, LaneHandshaker};
 pub(super) use self::listen::listen;
 #[cfg(test)]
 pub(super) use self::protocol::Stream;

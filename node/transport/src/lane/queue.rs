@@ -25,7 +25,7 @@ pub(super) enum Outgoing {
     Opening,
     /// Blocks use the link instead.
     Closed,
-    Open(Jobs),
+    Open(BlockQueue),
 }
 
 /// A link's lanes.
@@ -64,7 +64,7 @@ impl Lanes {
             return None;
         }
         let _queued = self.backlog.enter(&block.header);
-        let (job, outcome) = Job::new(block, payload.clone(), throttle.cloned());
+        let (job, outcome) = QueuedBlock::new(block, payload.clone(), throttle.cloned());
         jobs.queue.send(job).await.ok()?;
         // A job queued on a broken lane is dropped only with the last sender, and `outcome` waits for that.
         drop(jobs);
@@ -119,7 +119,7 @@ impl Lanes {
         self.outgoing.send_replace(Outgoing::Closed);
     }
 
-    async fn jobs(&self) -> Option<Jobs> {
+    async fn jobs(&self) -> Option<BlockQueue> {
         self.outgoing.send_if_modified(|outgoing| {
             self.is_used.store(true, Ordering::Relaxed);
             let is_first = matches!(outgoing, Outgoing::Unused | Outgoing::Idle { .. });
@@ -142,27 +142,27 @@ impl Lanes {
 
 /// The queue of an open lane, which any further lanes share.
 #[derive(Clone, Debug)]
-pub(super) struct Jobs {
-    pub(super) queue: mpsc::Sender<Job>,
+pub(super) struct BlockQueue {
+    pub(super) queue: mpsc::Sender<QueuedBlock>,
     pub(super) carries_compressed: bool,
 }
 
 /// A block that is to be sent.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct QueuedBlock {
     pub(super) outgoing: OutgoingBlock,
-    pub(super) answer: Answer,
+    pub(super) answer: AckSender,
 }
 
 /// Where the receiver's answer to a block goes.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct AckSender {
     pub(super) outcome: oneshot::Sender<Result<(), SendBlockError>>,
     /// Cancelled when either side gives the block up.
     pub(super) unwanted: CancellationToken,
 }
 
-impl Job {
+impl QueuedBlock {
     /// Returns a job and a future for its outcome, which is `None` if the lane breaks first. Dropping the future
     /// cancels the block.
     pub(super) fn new(
@@ -183,7 +183,7 @@ impl Job {
                 unwanted: unwanted.clone(),
                 throttle,
             },
-            answer: Answer { outcome, unwanted },
+            answer: AckSender { outcome, unwanted },
         };
         let outcome = async move {
             let _taken_back = taken_back;

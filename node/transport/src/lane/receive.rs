@@ -4,11 +4,11 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 
-use super::connection::{Lane, Wire};
+use super::connection::{Lane, LaneStream};
 use super::protocol::{BlockReader, NOT_TAKEN, TAKEN};
 use super::scaling::MAX_LANES_PER_LINK;
 use super::{framed, v1};
-use crate::arrival::Arrivals;
+use crate::arrival::EventSender;
 use crate::blocks::body::BodyError;
 use crate::blocks::receiving::{STREAM_TIMEOUT, receive};
 use crate::connection::close::Close;
@@ -24,7 +24,7 @@ const YIELD_BYTES: usize = 2 * 1024 * 1024;
 pub(crate) async fn accept(
     link: Link,
     mut opened: mpsc::Receiver<Lane>,
-    arrivals: Arrivals,
+    arrivals: EventSender,
 ) -> Result<(), Close> {
     let mut lanes = JoinSet::new();
     let ended = loop {
@@ -46,10 +46,12 @@ pub(crate) async fn accept(
 }
 
 /// Receives a lane's blocks. An error closes the link.
-async fn serve(lane: Lane, link: Link, arrivals: Arrivals) -> Result<(), Close> {
+async fn serve(lane: Lane, link: Link, arrivals: EventSender) -> Result<(), Close> {
     match lane.wire {
-        Wire::V1(stream) => read_blocks(&mut v1::Reader::new(*stream), &link, &arrivals).await,
-        Wire::Framed(read, write) => {
+        LaneStream::V1(stream) => {
+            read_blocks(&mut v1::Reader::new(*stream), &link, &arrivals).await
+        }
+        LaneStream::Framed(read, write) => {
             read_blocks(&mut framed::Reader::new(*read, *write), &link, &arrivals).await
         }
     }
@@ -58,7 +60,7 @@ async fn serve(lane: Lane, link: Link, arrivals: Arrivals) -> Result<(), Close> 
 async fn read_blocks(
     reader: &mut impl BlockReader,
     link: &Link,
-    arrivals: &Arrivals,
+    arrivals: &EventSender,
 ) -> Result<(), Close> {
     let mut since_yield = 0;
     while let Some(block) = reader.header().await? {

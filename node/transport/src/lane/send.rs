@@ -10,9 +10,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio::try_join;
 
-use super::connection::{Lane, Opener, Wire};
+use super::connection::{Lane, LaneHandshaker, LaneStream};
 use super::protocol::{AnswerReader, BlockWriter, NOT_TAKEN, TAKEN};
-use super::queue::{Answer, Job, Jobs, Outgoing};
+use super::queue::{AckSender, BlockQueue, Outgoing, QueuedBlock};
 use super::scaling::{LaneScaler, LaneSpeed};
 use crate::blocks::stream::SendBlockError;
 use crate::connection::admission::ADMISSION_TIMEOUT;
@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_mins(1);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens a lane on demand, and reopens it after failures and idle times, until the link ends.
-pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
+pub(crate) async fn open(link: Link, opener: LaneHandshaker) -> Result<(), Close> {
     let outgoing = &link.lanes().outgoing;
     let lanes = async {
         let mut state = outgoing.subscribe();
@@ -58,7 +58,7 @@ pub(crate) async fn open(link: Link, opener: Opener) -> Result<(), Close> {
 }
 
 /// Opens the first lane and sends blocks until it is idle or fails. Any further lanes end with it.
-async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
+async fn serve(link: &Link, opener: &LaneHandshaker) -> io::Result<()> {
     let outgoing = &link.lanes().outgoing;
     let mut connecting = Box::pin(opener.connect(link.remote(), link.peer()));
     let lane = if let Ok(connected) = timeout(OPEN_TIMEOUT, &mut connecting).await {
@@ -68,9 +68,9 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
         timeout(ADMISSION_TIMEOUT, connecting).await??
     };
     let (queue, jobs) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    outgoing.send_replace(Outgoing::Open(Jobs {
+    outgoing.send_replace(Outgoing::Open(BlockQueue {
         queue,
-        carries_compressed: matches!(lane.wire, Wire::Framed(..)),
+        carries_compressed: matches!(lane.wire, LaneStream::Framed(..)),
     }));
     let (jobs, mut further) = (Arc::new(Mutex::new(jobs)), JoinSet::new());
     let LaneScaler { most, fast, .. } = opener.spread;
@@ -99,7 +99,7 @@ async fn serve(link: &Link, opener: &Opener) -> io::Result<()> {
 }
 
 /// Opens a lane beside the first, and sends blocks until it is slow or fails.
-async fn serve_further(link: Link, opener: Opener, jobs: Arc<JobQueue>) {
+async fn serve_further(link: Link, opener: LaneHandshaker, jobs: Arc<JobQueue>) {
     let serving = async {
         let connecting = Box::pin(opener.connect(link.remote(), link.peer()));
         let lane = timeout(ADMISSION_TIMEOUT, connecting).await??;
@@ -113,7 +113,7 @@ async fn serve_further(link: Link, opener: Opener, jobs: Arc<JobQueue>) {
 }
 
 /// The jobs of a link. The lane that has been free the longest takes the next one.
-type JobQueue = Mutex<mpsc::Receiver<Job>>;
+type JobQueue = Mutex<mpsc::Receiver<QueuedBlock>>;
 
 /// Gives one lane its jobs, and measures its speed.
 struct LaneFeeder<'a, F> {
@@ -135,7 +135,7 @@ impl<'a, F: FnMut(Duration)> LaneFeeder<'a, F> {
         }
     }
 
-    async fn next(&mut self) -> Option<Job> {
+    async fn next(&mut self) -> Option<QueuedBlock> {
         let jobs = self.jobs;
         let next = async { jobs.lock().await.recv().await };
         let job = match self.slow.map(|slow| self.pace.since + slow) {
@@ -154,12 +154,12 @@ impl<'a, F: FnMut(Duration)> LaneFeeder<'a, F> {
 async fn send_blocks(lane: Lane, feed: LaneFeeder<'_, impl FnMut(Duration)>) -> io::Result<()> {
     let (asked, awaited) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
     match lane.wire {
-        Wire::V1(stream) => {
+        LaneStream::V1(stream) => {
             let (mut read, mut write) = tokio::io::split(*stream);
             let writing = write_blocks(&mut write, feed, asked);
             try_join!(writing, read_answers(&mut read, awaited))?;
         }
-        Wire::Framed(mut read, mut write) => {
+        LaneStream::Framed(mut read, mut write) => {
             let writing = write_blocks(&mut *write, feed, asked);
             try_join!(writing, read_answers(&mut *read, awaited))?;
         }
@@ -173,11 +173,11 @@ async fn send_blocks(lane: Lane, feed: LaneFeeder<'_, impl FnMut(Duration)>) -> 
 async fn write_blocks(
     writer: &mut impl BlockWriter,
     mut feed: LaneFeeder<'_, impl FnMut(Duration)>,
-    asked: mpsc::Sender<Answer>,
+    asked: mpsc::Sender<AckSender>,
 ) -> io::Result<()> {
     let (mut run, mut bytes) = (Vec::new(), 0);
     let mut next = feed.next().await;
-    while let Some(Job { outgoing, answer }) = next.take() {
+    while let Some(QueuedBlock { outgoing, answer }) = next.take() {
         let is_alone = outgoing.throttle.is_some();
         if !outgoing.unwanted.is_cancelled() {
             if asked.send(answer).await.is_err() {
@@ -191,8 +191,9 @@ async fn write_blocks(
         if !is_alone && room > 0 && asked.capacity() > 0 {
             next = poll_immediate(feed.next()).await.flatten();
         }
-        let joins =
-            |job: &Job| job.outgoing.throttle.is_none() && job.outgoing.payload.len() <= room;
+        let joins = |job: &QueuedBlock| {
+            job.outgoing.throttle.is_none() && job.outgoing.payload.len() <= room
+        };
         if !run.is_empty() && !next.as_ref().is_some_and(joins) {
             writer.write_run(&run).await?;
             run.clear();
@@ -208,9 +209,9 @@ async fn write_blocks(
 /// Reads the responses: one per block, in order.
 async fn read_answers(
     reader: &mut impl AnswerReader,
-    mut awaited: mpsc::Receiver<Answer>,
+    mut awaited: mpsc::Receiver<AckSender>,
 ) -> io::Result<()> {
-    while let Some(Answer { outcome, unwanted }) = awaited.recv().await {
+    while let Some(AckSender { outcome, unwanted }) = awaited.recv().await {
         // If only TCP is blocked, the peer cancels long before TCP times out. Its next requests must not wait on this
         // lane.
         let stuck = async {

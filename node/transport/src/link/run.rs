@@ -6,10 +6,10 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::{Link, Streams};
-use crate::arrival::{Arrival, Arrivals};
+use crate::arrival::{Arrival, EventSender};
 use crate::blocks::stream;
 use crate::connection::close::Close;
-use crate::lane::{self, Opener};
+use crate::lane::{self, LaneHandshaker};
 use crate::links::Links;
 use crate::streams::{control, push_pull};
 
@@ -22,9 +22,9 @@ impl Link {
         streams: Streams,
         before: Option<Self>,
         first: Option<Bytes>,
-        opener: Opener,
+        opener: LaneHandshaker,
         links: Arc<Links>,
-        arrivals: Arrivals,
+        arrivals: EventSender,
     ) {
         if let Some(before) = before {
             before.close(Close::Replaced);
@@ -47,8 +47,8 @@ impl Link {
         &self,
         streams: Streams,
         first: Option<Bytes>,
-        opener: Opener,
-        arrivals: &Arrivals,
+        opener: LaneHandshaker,
+        arrivals: &EventSender,
     ) {
         let mut parts = JoinSet::new();
         let Streams {

@@ -44,7 +44,7 @@ fn has_neighbour(own: &IfAddr, ip: IpAddr) -> bool {
 }
 
 fn choose(interfaces: &[Interface], local: SocketAddr, private_only: bool) -> Vec<SocketAddr> {
-    let mut ranked: Vec<(Rank, IpAddr)> = interfaces
+    let mut ranked: Vec<(AddressRank, IpAddr)> = interfaces
         .iter()
         .filter(|interface| local.is_ipv6() || interface.ip().is_ipv4())
         .filter(|interface| !private_only || is_private(interface.ip()))
@@ -56,13 +56,13 @@ fn choose(interfaces: &[Interface], local: SocketAddr, private_only: bool) -> Ve
     ranked
         .into_iter()
         // Loopback is of use only where there is nothing else.
-        .filter(|(rank, _)| *rank != Rank::Loopback || best == Some(Rank::Loopback))
+        .filter(|(rank, _)| *rank != AddressRank::Loopback || best == Some(AddressRank::Loopback))
         .map(|(_, ip)| SocketAddr::new(ip, local.port()))
         .collect()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum AddressRank {
     Loopback,
     Inner,
     V6,
@@ -70,10 +70,10 @@ enum Rank {
 }
 
 /// `None` for addresses that others cannot use: link-local IPv6 ones mean nothing without an interface.
-fn rank(interface: &Interface) -> Option<Rank> {
+fn rank(interface: &Interface) -> Option<AddressRank> {
     let ip = interface.ip();
     if ip.is_loopback() {
-        return Some(Rank::Loopback);
+        return Some(AddressRank::Loopback);
     }
     if ip.is_unspecified() || ip.is_multicast() || is_link_local(ip) {
         return None;
@@ -82,9 +82,9 @@ fn rank(interface: &Interface) -> Option<Rank> {
         .iter()
         .any(|prefix| interface.name.starts_with(prefix));
     Some(match ip {
-        _ if is_inner => Rank::Inner,
-        IpAddr::V4(_) => Rank::V4,
-        IpAddr::V6(_) => Rank::V6,
+        _ if is_inner => AddressRank::Inner,
+        IpAddr::V4(_) => AddressRank::V4,
+        IpAddr::V6(_) => AddressRank::V6,
     })
 }
 

@@ -8,7 +8,7 @@ use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc;
 
 use super::frame::{self, FrameError};
-use crate::arrival::{Arrival, Arrivals};
+use crate::arrival::{Arrival, EventSender};
 use crate::connection::close::Close;
 use crate::link::Link;
 
@@ -105,7 +105,7 @@ pub(crate) async fn write(
 pub(crate) async fn read(
     link: Link,
     mut recv: RecvStream,
-    arrivals: Arrivals,
+    arrivals: EventSender,
 ) -> Result<(), Close> {
     let from = link.peer();
     loop {

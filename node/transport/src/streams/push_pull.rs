@@ -8,7 +8,7 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 
 use super::frame::{self, FrameError};
-use crate::arrival::{Arrival, Arrivals};
+use crate::arrival::{Arrival, EventSender};
 use crate::connection::close::Close;
 use crate::connection::endpoint::CONTROL_PRIORITY;
 use crate::link::Link;
@@ -105,7 +105,7 @@ pub(crate) async fn open(connection: &Connection, first: Vec<u8>) -> Result<Sync
 }
 
 /// Accepts the peer's push/pulls until the connection ends.
-pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> {
+pub(crate) async fn accept(link: Link, arrivals: EventSender) -> Result<(), Close> {
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {
@@ -122,7 +122,7 @@ pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> 
     Ok(())
 }
 
-async fn receive(link: Link, send: SendStream, mut recv: RecvStream, arrivals: Arrivals) {
+async fn receive(link: Link, send: SendStream, mut recv: RecvStream, arrivals: EventSender) {
     // This fails only on a closed stream, which the next write reports.
     let _ = send.set_priority(CONTROL_PRIORITY);
     let first = step(async { Ok(frame::read(&mut recv, MAX_SYNC_BYTES).await?) }).await;

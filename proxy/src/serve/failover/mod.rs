@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{Body, BodyError, Wait};
+use dfnode_http::{Body, BodyError, OutageTimeout};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::{ClientWriteGuard, WORTH_BYTES};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, VersionId};
@@ -38,7 +38,7 @@ pub(crate) use self::validator::Validator;
 pub(super) use self::whole_file::WholeFile;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::usage::Origins;
+use crate::usage::ByteOrigins;
 
 /// How long an upstream may send nothing before the request is retried.
 const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ const INITIAL_FAILOVER_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Streams one response body in order.
 pub(crate) struct FailoverBody {
-    source: Source,
+    source: RetryRequest,
     /// The node's stream, until it fails.
     node: Option<Box<ByteStream>>,
     /// A retried download that has not made progress yet.
@@ -81,7 +81,7 @@ pub(crate) struct FailoverBody {
 }
 
 /// The data needed to request the content again, from the upstream or the node.
-pub(crate) struct Source {
+pub(crate) struct RetryRequest {
     pub(crate) shared: Arc<ProxyContext>,
     pub(crate) origin: Origin,
     /// The client's request, for requests on its behalf.
@@ -95,7 +95,7 @@ pub(crate) struct Source {
     pub(crate) validator: Validator,
     /// The `Last-Modified` of a file that may have a [`ReplacementResponse`].
     pub(crate) date: Option<HeaderValue>,
-    pub(crate) origins: Arc<Origins>,
+    pub(crate) origins: Arc<ByteOrigins>,
 }
 
 impl Drop for FailoverBody {
@@ -107,7 +107,7 @@ impl Drop for FailoverBody {
 }
 
 impl FailoverBody {
-    pub(crate) fn new(source: Source, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
+    pub(crate) fn new(source: RetryRequest, mut node: Box<ByteStream>, range: Range<u64>) -> Self {
         node.expect(source.version, source.length);
         if matches!(source.validator, Validator::Unknown | Validator::Digest) {
             node.follow_equal_versions();
@@ -142,7 +142,7 @@ impl FailoverBody {
     /// Starts with the upstream because the node is not ready, unless that is only behind. Returns `None` if the upstream
     /// does not serve the range; the request should then be relayed.
     pub(crate) async fn behind_upstream(
-        source: Source,
+        source: RetryRequest,
         node: Box<ByteStream>,
         error: &StreamError,
         range: Range<u64>,
@@ -159,7 +159,11 @@ impl FailoverBody {
         failover.fail_over(error).ok()?;
         // The node may still supply content that has a digest, so a slow upstream does not hold up the head.
         let has_node = failover.node.is_some() && failover.source.validator == Validator::Digest;
-        let patience = if has_node { Wait::LATE } else { Duration::MAX };
+        let patience = if has_node {
+            OutageTimeout::LATE
+        } else {
+            Duration::MAX
+        };
         let upstream = failover.upstream.as_mut()?;
         match timeout(patience, upstream.request(&failover.source)).await {
             Ok(answered) => answered.ok()?,

@@ -14,7 +14,7 @@ use hyper::header::{ACCEPT_ENCODING, HeaderValue, RANGE};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::{FailoverBody, Source, Validator};
+use super::{FailoverBody, RetryRequest, Validator};
 
 const HAS_CHANGED: &str = "the upstream has another version by now";
 
@@ -66,7 +66,7 @@ impl FailoverBody {
 }
 
 impl ReplacementResponse {
-    async fn next(&mut self, source: &Source) -> Result<Bytes, BodyError> {
+    async fn next(&mut self, source: &RetryRequest) -> Result<Bytes, BodyError> {
         let Some(body) = &mut self.body else {
             self.body = Some(Box::pin(request(source, self.date.clone())).await?);
             return Ok(Bytes::new());
@@ -82,7 +82,7 @@ impl ReplacementResponse {
     }
 }
 
-async fn request(source: &Source, date: HeaderValue) -> Result<Body, BodyError> {
+async fn request(source: &RetryRequest, date: HeaderValue) -> Result<Body, BodyError> {
     let mut request = copy(&source.request);
     let headers = request.headers_mut();
     headers.remove(RANGE);

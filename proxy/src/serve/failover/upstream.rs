@@ -16,7 +16,7 @@ use hyper::header::{
 use hyper::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 
-use super::Source;
+use super::RetryRequest;
 use super::validator::Validator;
 use crate::s3::is_signed;
 
@@ -29,7 +29,7 @@ const RETRIES: RetryPolicy = RetryPolicy::new(
 
 /// A direct read from the upstream. It bypasses the node, which may be stalled.
 pub(super) struct Upstream {
-    part: Option<Part>,
+    part: Option<UpstreamBody>,
     resume: Resume,
     /// Exclusive end of the client's range.
     end: u64,
@@ -40,7 +40,7 @@ pub(super) struct Upstream {
 }
 
 /// An upstream response being read.
-struct Part {
+struct UpstreamBody {
     body: Body,
     /// The offset of its first byte.
     first: u64,
@@ -67,7 +67,7 @@ impl Upstream {
     }
 
     /// Sends no further request, because the upstream has refused the client's token for this file.
-    pub(super) fn note_refusal(&mut self, source: &Source) {
+    pub(super) fn note_refusal(&mut self, source: &RetryRequest) {
         // The client's next attempt must see the challenge.
         let shared = &source.shared;
         let key = shared.authorization_of(&source.origin, &source.request);
@@ -113,7 +113,7 @@ impl Upstream {
     /// No bytes are lost.
     pub(super) async fn next(
         &mut self,
-        source: &Source,
+        source: &RetryRequest,
         silence: Duration,
     ) -> Result<Option<Bytes>, HasChanged> {
         let Some(part) = &mut self.part else {
@@ -136,7 +136,7 @@ impl Upstream {
     }
 
     /// Makes one attempt to get a response with the missing bytes.
-    pub(super) async fn request(&mut self, source: &Source) -> Result<(), HasChanged> {
+    pub(super) async fn request(&mut self, source: &RetryRequest) -> Result<(), HasChanged> {
         if let Some(pause) = self.pause.filter(|pause| !pause.is_zero()) {
             sleep(pause).await;
         }
@@ -167,7 +167,7 @@ impl Upstream {
 
 /// The outcome of a request for a range.
 enum RangeOutcome {
-    Part(Part),
+    Part(UpstreamBody),
     /// The upstream cannot be reached at the moment.
     Gap,
     /// The upstream wants another login.
@@ -175,7 +175,7 @@ enum RangeOutcome {
     Unusable,
 }
 
-impl Source {
+impl RetryRequest {
     /// Requests `at..end` from the upstream.
     async fn request_range(&self, at: u64, end: u64) -> Result<RangeOutcome, HasChanged> {
         let mut request = copy(&self.request);
@@ -224,7 +224,7 @@ fn interpret(
     at: u64,
     length: u64,
     validator: &Validator,
-) -> Result<Option<Part>, HasChanged> {
+) -> Result<Option<UpstreamBody>, HasChanged> {
     let is_named = *validator == Validator::Digest;
     let first = match held(answer.status(), answer.headers()) {
         Held::Whole { .. } => None,
@@ -244,7 +244,7 @@ fn interpret(
     if !validator.holds(&answer, length) {
         return if is_named { Ok(None) } else { Err(HasChanged) };
     }
-    let part = Part {
+    let part = UpstreamBody {
         body: answer.into_body(),
         first: first.unwrap_or(0),
         is_whole: first.is_none(),

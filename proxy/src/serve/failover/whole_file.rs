@@ -31,17 +31,17 @@ pub(in crate::serve) struct WholeFile {
     /// The digest in the file's name. Without one, the node may know a checksum from the source.
     named: Option<Digest>,
     length: u64,
-    state: State,
+    state: HashState,
     held: Bytes,
     /// Whether the client has got a part of the held chunk.
     has_dripped: bool,
     is_in_doubt: bool,
     /// The work for which the held bytes wait.
-    pending: Option<BoxFuture<'static, Result<State, Mismatch>>>,
+    pending: Option<BoxFuture<'static, Result<HashState, Mismatch>>>,
 }
 
 /// Who has the hash of the bytes so far.
-enum State {
+enum HashState {
     Node,
     /// The proxy is hashing the bytes that came from the node.
     CatchingUp(JoinHandle<Option<Hasher>>),
@@ -57,7 +57,7 @@ impl WholeFile {
         Self {
             named,
             length,
-            state: State::Node,
+            state: HashState::Node,
             held: Bytes::new(),
             has_dripped: false,
             is_in_doubt: false,
@@ -77,7 +77,7 @@ impl WholeFile {
 
     /// Prepares for bytes that are not in the file of `node`.
     pub(in crate::serve) fn leave(&mut self, node: &ByteStream) {
-        if matches!(self.state, State::Node) {
+        if matches!(self.state, HashState::Node) {
             self.state = catch_up(self.named.as_ref(), node);
         }
     }
@@ -91,10 +91,10 @@ impl WholeFile {
     ) {
         self.held = chunk.clone();
         let (state, named) = (
-            std::mem::replace(&mut self.state, State::Ended),
+            std::mem::replace(&mut self.state, HashState::Ended),
             self.named.clone(),
         );
-        let node = node.take_if(|_| is_last && matches!(state, State::Node));
+        let node = node.take_if(|_| is_last && matches!(state, HashState::Node));
         self.pending = Some(match node {
             Some(node) => ask_node(node, named, self.length).boxed(),
             None => hash(state, chunk, named.filter(|_| is_last)).boxed(),
@@ -108,8 +108,8 @@ impl WholeFile {
                 Ok(state) => {
                     self.pending = None;
                     self.state = state?;
-                    self.is_in_doubt &= !matches!(self.state, State::Ended);
-                    if matches!(self.state, State::Doubting(_)) {
+                    self.is_in_doubt &= !matches!(self.state, HashState::Ended);
+                    if matches!(self.state, HashState::Doubting(_)) {
                         return Err(Mismatch);
                     }
                     return Ok(Some(std::mem::take(&mut self.held)));
@@ -127,32 +127,36 @@ impl WholeFile {
     /// Drops the held bytes after a mismatch, if others could still make the file right. Returns their number.
     pub(super) fn take_back(&mut self) -> Option<u64> {
         self.is_in_doubt = true;
-        let can_be_mended = matches!(self.state, State::Doubting(_)) && !self.has_dripped;
+        let can_be_mended = matches!(self.state, HashState::Doubting(_)) && !self.has_dripped;
         can_be_mended.then(|| std::mem::take(&mut self.held).len() as u64)
     }
 }
 
-fn catch_up(named: Option<&Digest>, node: &ByteStream) -> State {
-    named.map_or(State::Ended, |named| {
-        State::CatchingUp(node.replay(Hasher::new(&[Algorithm::of(named)])))
+fn catch_up(named: Option<&Digest>, node: &ByteStream) -> HashState {
+    named.map_or(HashState::Ended, |named| {
+        HashState::CatchingUp(node.replay(Hasher::new(&[Algorithm::of(named)])))
     })
 }
 
 /// Adds a chunk to the proxy's hash, if it keeps one, and compares that with `expected`, if given.
-async fn hash(state: State, chunk: Bytes, expected: Option<Digest>) -> Result<State, Mismatch> {
+async fn hash(
+    state: HashState,
+    chunk: Bytes,
+    expected: Option<Digest>,
+) -> Result<HashState, Mismatch> {
     let mut hasher = match state {
-        State::Node | State::Ended => return Ok(state),
-        State::CatchingUp(work) | State::Doubting(work) => {
+        HashState::Node | HashState::Ended => return Ok(state),
+        HashState::CatchingUp(work) | HashState::Doubting(work) => {
             work.await.ok().flatten().ok_or(Mismatch)?
         }
-        State::Proxy(hasher) => hasher,
+        HashState::Proxy(hasher) => hasher,
     };
     hasher.update(&chunk);
     let Some(expected) = expected else {
-        return Ok(State::Proxy(hasher));
+        return Ok(HashState::Proxy(hasher));
     };
     (hasher.finish() == [expected])
-        .then_some(State::Ended)
+        .then_some(HashState::Ended)
         .ok_or(Mismatch)
 }
 
@@ -161,13 +165,13 @@ async fn ask_node(
     mut node: Box<ByteStream>,
     named: Option<Digest>,
     length: u64,
-) -> Result<State, Mismatch> {
+) -> Result<HashState, Mismatch> {
     let limit = CHECK_TIMEOUT + Duration::from_secs(length / SLOW_HASH_BYTES_PER_SEC);
     match node.checked(limit).await {
-        Ok(found) if found == named => Ok(State::Ended),
+        Ok(found) if found == named => Ok(HashState::Ended),
         Err(StreamError::Untrue | StreamError::Get(GetError::DigestMismatch { .. })) => {
             let hasher = Hasher::new(&[Algorithm::of(&named.ok_or(Mismatch)?)]);
-            Ok(State::Doubting(node.replay_front(hasher)))
+            Ok(HashState::Doubting(node.replay_front(hasher)))
         }
         Ok(_) | Err(_) => hash(catch_up(named.as_ref(), &node), Bytes::new(), named).await,
     }
@@ -183,7 +187,7 @@ mod tests {
     async fn a_slow_check_releases_all_but_one_byte() {
         let mut whole = WholeFile::new(Some(Digest::Sha256([1; 32])), 3);
         let slowly = sleep(10 * DRIP_PERIOD).map(|()| Some(Hasher::new(&[Algorithm::Sha256])));
-        whole.state = State::CatchingUp(tokio::spawn(slowly));
+        whole.state = HashState::CatchingUp(tokio::spawn(slowly));
         whole.hold(Bytes::from_static(b"abc"), true, &mut None);
         assert_eq!(whole.release().await.unwrap().unwrap(), "a");
         assert_eq!(whole.release().await.unwrap().unwrap(), "b");

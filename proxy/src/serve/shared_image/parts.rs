@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::context::ProxyContext;
 use crate::serve::failover::WholeFile;
-use crate::usage::Origins;
+use crate::usage::ByteOrigins;
 
 /// The time for a list or a manifest. Engines wait 30 s for the head of a response.
 const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(12);
@@ -76,8 +76,8 @@ pub(super) async fn send(
     let mut node = open(shared, address, asked).await?;
     node.expect(None, length);
     node.wait_for_content().await.map_err(|it| it.to_string())?;
-    let origins = Arc::<Origins>::default();
-    let sender = Sender {
+    let origins = Arc::<ByteOrigins>::default();
+    let sender = PartStreamer {
         shared: Arc::clone(shared),
         origins: Arc::clone(&origins),
         node: Some(node),
@@ -94,16 +94,16 @@ pub(super) async fn send(
     Ok(answer)
 }
 
-struct Sender {
+struct PartStreamer {
     shared: Arc<ProxyContext>,
-    origins: Arc<Origins>,
+    origins: Arc<ByteOrigins>,
     /// The check of a whole file takes it with the last chunk.
     node: Option<Box<ByteStream>>,
     whole: Option<WholeFile>,
     left: u64,
 }
 
-impl Sender {
+impl PartStreamer {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
             if let Some(whole) = &mut self.whole

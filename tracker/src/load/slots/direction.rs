@@ -6,7 +6,7 @@ use super::SlotPool;
 use super::share::Share;
 use super::traffic::{BusyTasks, Rate};
 use crate::file::ids::TaskId;
-use crate::load::priority::Class;
+use crate::load::priority::PriorityClass;
 
 /// The host's uploads or its downloads.
 #[derive(Debug)]
@@ -29,17 +29,17 @@ impl Direction {
         }
     }
 
-    pub(crate) const fn pool(&self, class: Class) -> &SlotPool {
+    pub(crate) const fn pool(&self, class: PriorityClass) -> &SlotPool {
         match class {
-            Class::Foreground => &self.foreground,
-            Class::Background => &self.background,
+            PriorityClass::Foreground => &self.foreground,
+            PriorityClass::Background => &self.background,
         }
     }
 
-    const fn pool_mut(&mut self, class: Class) -> &mut SlotPool {
+    const fn pool_mut(&mut self, class: PriorityClass) -> &mut SlotPool {
         match class {
-            Class::Foreground => &mut self.foreground,
-            Class::Background => &mut self.background,
+            PriorityClass::Foreground => &mut self.foreground,
+            PriorityClass::Background => &mut self.background,
         }
     }
 
@@ -53,8 +53,8 @@ impl Direction {
     }
 
     /// Whether transfers of `class` are held to the background's share.
-    pub(crate) fn yields(&self, now: Now, class: Class) -> bool {
-        class == Class::Background
+    pub(crate) fn yields(&self, now: Now, class: PriorityClass) -> bool {
+        class == PriorityClass::Background
             && (self.foreground.taken() > 0 || self.share.has_recent_foreground(now))
     }
 
@@ -64,7 +64,7 @@ impl Direction {
     }
 
     /// How many more transfers `task` may start. While the background yields, it makes one at a time.
-    pub(crate) fn free(&self, now: Now, task: &TaskId, class: Class) -> usize {
+    pub(crate) fn free(&self, now: Now, task: &TaskId, class: PriorityClass) -> usize {
         if self.yields(now, class) {
             usize::from(self.background.taken() == 0 && self.share.is_paid(now))
         } else {
@@ -72,18 +72,23 @@ impl Direction {
         }
     }
 
-    pub(crate) fn take(&mut self, now: Now, task: TaskId, class: Class) {
+    pub(crate) fn take(&mut self, now: Now, task: TaskId, class: PriorityClass) {
         self.pool_mut(class).take(task);
         self.busy.note(now, task);
         self.note_active(now, class);
     }
 
-    pub(crate) fn release(&mut self, task: &TaskId, class: Class, count: usize) {
+    pub(crate) fn release(&mut self, task: &TaskId, class: PriorityClass, count: usize) {
         self.pool_mut(class).release(task, count);
     }
 
     /// Moves transfers that are under way to another class.
-    pub(crate) fn reclassify(&mut self, task: TaskId, (from, to): (Class, Class), count: usize) {
+    pub(crate) fn reclassify(
+        &mut self,
+        task: TaskId,
+        (from, to): (PriorityClass, PriorityClass),
+        count: usize,
+    ) {
         self.release(&task, from, count);
         for _ in 0..count {
             self.pool_mut(to).take(task);
@@ -101,14 +106,14 @@ impl Direction {
     }
 
     /// Notes that a download of `class` uses the link, or is about to.
-    pub(crate) fn note_active(&mut self, now: Now, class: Class) {
-        if class == Class::Foreground {
+    pub(crate) fn note_active(&mut self, now: Now, class: PriorityClass) {
+        if class == PriorityClass::Foreground {
             self.share.note_foreground(now);
         }
     }
 
     /// Counts a block that has passed to or from a peer.
-    pub(crate) fn note_moved(&mut self, now: Now, class: Class, bytes: u64) {
+    pub(crate) fn note_moved(&mut self, now: Now, class: PriorityClass, bytes: u64) {
         self.pool_mut(class).note_moved(now, bytes);
         self.note_read(now, class, bytes);
         if self.yields(now, class) {
@@ -117,7 +122,7 @@ impl Direction {
     }
 
     /// Counts a block from a source. The driver paces those.
-    pub(crate) fn note_read(&mut self, now: Now, class: Class, bytes: u64) {
+    pub(crate) fn note_read(&mut self, now: Now, class: PriorityClass, bytes: u64) {
         self.total.add(now, bytes);
         self.share.measure(now, bytes);
         self.note_active(now, class);
@@ -126,7 +131,7 @@ impl Direction {
 
 #[cfg(test)]
 mod tests {
-    use super::Class::{Background, Foreground};
+    use super::PriorityClass::{Background, Foreground};
     use super::*;
 
     const PULL: TaskId = TaskId::from_bytes([1; 32]);

@@ -11,7 +11,7 @@ use crate::file::ids::{BlockDigest, BlockIndex, Digest, TaskId, VersionId};
 use crate::file::meta::{Freshness, SourceFailure, SourceHead, Validators};
 use crate::local::{Config, LinkState, LocalTracker, MemberChange};
 use crate::output::{Output, TaskEvent, TaskFailure, Verdict};
-use crate::peers::membership::View;
+use crate::peers::membership::MemberView;
 use crate::protocol::confirmation::Confirmation;
 use crate::protocol::message::{Batches, Extent, Lease, Message, Outcome, SignedBatch};
 use crate::task::DownloadRequest;
@@ -141,7 +141,7 @@ impl Cluster {
 
     /// The coordinators of the task, best first, and then everybody else.
     pub(super) fn by_rank(&self) -> Vec<usize> {
-        let mut view = View::new(self.members[0].peer, false, Zone::default());
+        let mut view = MemberView::new(self.members[0].peer, false, Zone::default());
         for member in &self.members {
             view.up(member);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use crate::file::ids::TaskId;
-use crate::load::priority::{Class, NOBODY_WAITS};
+use crate::load::priority::{NOBODY_WAITS, PriorityClass};
 use crate::protocol::message::Message;
 use crate::tracker::Tracker as _;
 
@@ -21,8 +21,12 @@ impl Cluster {
     /// Gives a node an endless foreground transfer in each direction.
     fn load(&mut self, node: usize) {
         let slots = &mut self.nodes[node].slots;
-        slots.uploads.take(self.now, OTHER, Class::Foreground);
-        slots.downloads.take(self.now, OTHER, Class::Foreground);
+        slots
+            .uploads
+            .take(self.now, OTHER, PriorityClass::Foreground);
+        slots
+            .downloads
+            .take(self.now, OTHER, PriorityClass::Foreground);
     }
 
     fn hops(&self, node: usize) -> u8 {
@@ -49,7 +53,7 @@ fn beside_a_holder(busy: usize, is_older: bool) -> Cluster {
 }
 
 fn transfers(cluster: &Cluster) -> usize {
-    let pools = [Class::Foreground, Class::Background];
+    let pools = [PriorityClass::Foreground, PriorityClass::Background];
     let downloads = &cluster.nodes[1].slots.downloads;
     pools.map(|it| downloads.pool(it).of(&task())).iter().sum()
 }

@@ -15,7 +15,14 @@ fn gone(detector: &mut FailureDetector, since: u64, from: u64, is_host_up: bool)
     (from..60_000).step_by(50).find(|now| {
         let standing = look(detector, *now, since);
         if let Some(peer) = detector.poll_check() {
-            detector.note_host(&peer, if is_host_up { Host::Up } else { Host::Refuses });
+            detector.note_host(
+                &peer,
+                if is_host_up {
+                    HostCheckResult::Up
+                } else {
+                    HostCheckResult::Refuses
+                },
+            );
         }
         standing == PeerStatus::Gone
     })
@@ -139,7 +146,7 @@ fn records_and_checks_are_bounded() {
 
 #[test]
 fn a_starved_host_waits_longer_except_for_a_killed_peer() {
-    let ends = [Host::Silent, Host::Refuses].map(|host| {
+    let ends = [HostCheckResult::Silent, HostCheckResult::Refuses].map(|host| {
         let mut detector = FailureDetector::default();
         (0..60_000).step_by(50).find(|now| {
             detector.note_lateness(at(*now), Duration::from_millis(100));
@@ -154,7 +161,7 @@ fn a_starved_host_waits_longer_except_for_a_killed_peer() {
 fn a_full_queue_is_not_taken_for_a_death() {
     let mut detector = FailureDetector::default();
     let standings = [100, 350, 600, 850, 1100].map(|now| {
-        detector.note_host(&PEER, Host::Silent);
+        detector.note_host(&PEER, HostCheckResult::Silent);
         look(&mut detector, now, 0)
     });
     assert_eq!(standings[1..4], [PeerStatus::Paused; 3]);
@@ -166,8 +173,8 @@ fn several_late_checks_mean_a_full_queue() {
     let (mut detector, other) = (FailureDetector::default(), PeerId::from_bytes([2; 32]));
     let standings = [100, 350, 600, 850, 1100].map(|now| {
         detector.status(at(now), &mut Rng::new(0), other, at(0), at(0));
-        detector.note_host(&other, Host::Silent);
-        detector.note_host(&PEER, Host::Silent);
+        detector.note_host(&other, HostCheckResult::Silent);
+        detector.note_host(&PEER, HostCheckResult::Silent);
         look(&mut detector, now, 0)
     });
     assert_eq!(standings[..4], [PeerStatus::Behind; 4]);

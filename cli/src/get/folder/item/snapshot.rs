@@ -10,7 +10,7 @@ use dfnode_content::hub_cache::Snapshot;
 use rustix::io::Errno;
 
 use super::ListedItem;
-use crate::exit::Failure;
+use crate::exit::ExitError;
 use crate::get::output::up_to_date::{ExpectedContent, may_keep};
 use crate::get::output::{LockOutcome, folder_of, hold, symlinks};
 use crate::get::session::{Session, unwritable};
@@ -32,7 +32,7 @@ pub(super) async fn update(
     session: &mut Session<'_>,
     snapshot: &Snapshot,
     destination: &Destination,
-) -> Result<(), Failure> {
+) -> Result<(), ExitError> {
     let mut blob = Blob {
         listed,
         snapshot,
@@ -124,7 +124,7 @@ impl Blob<'_> {
         matches!(inodes, (Ok(other), Ok(own)) if other.ino() != own.ino())
     }
 
-    async fn mend(self, session: &mut Session<'_>) -> Result<(), Failure> {
+    async fn mend(self, session: &mut Session<'_>) -> Result<(), ExitError> {
         let (listed, snapshot) = (self.listed, self.snapshot);
         let restored = |destination: &Destination, path: &str| {
             let note = format!("{path:?} differed from the hub's file, which has replaced it");
@@ -172,7 +172,7 @@ impl Blob<'_> {
 }
 
 /// Moves an edited file out of the snapshot, and returns a note for the user.
-fn set_aside(snapshot: &Snapshot, path: &str) -> Result<String, Failure> {
+fn set_aside(snapshot: &Snapshot, path: &str) -> Result<String, ExitError> {
     let kept = snapshot.set_aside(path);
     let kept = kept.with_context(|| format!("cannot move the edited {path:?}"))?;
     Ok(format!(

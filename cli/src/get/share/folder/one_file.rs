@@ -10,14 +10,14 @@ use dfnode_content::share::{File, List};
 use dfnode_node::get::{CacheFile, Fetch, GetSummary, Started};
 use dfnode_source::share::Address;
 
-use super::{Version, read_list};
-use crate::exit::{Exit, Failure};
+use super::{VersionDownload, read_list};
+use crate::exit::{Exit, ExitError};
 use crate::get::output::{Output, hold, is_stdout};
 use crate::get::session::{Session, unwritable};
 use crate::get::share::is_output_a_folder;
 use crate::print;
 
-impl Version<'_> {
+impl VersionDownload<'_> {
     /// Like [`Self::run`], for a `file` of `list`.
     pub(super) async fn one_file(
         mut self,
@@ -25,7 +25,7 @@ impl Version<'_> {
         file: &File,
         destination: &Destination,
         previous: Option<Address>,
-    ) -> Result<Option<(usize, usize)>, Failure> {
+    ) -> Result<Option<(usize, usize)>, ExitError> {
         let named = &destination.path;
         let is_folder = is_output_a_folder(self.args);
         let name = self.inside.file_name().filter(|_| is_folder);
@@ -35,7 +35,7 @@ impl Version<'_> {
         let (flags, path) = (&self.args.folder, &destination.path);
         let is_filtered = !flags.include.is_empty() || !flags.exclude.is_empty();
         if flags.recursive || is_filtered || (!is_stdout(path) && path.is_dir()) {
-            return Err(Failure::usage(
+            return Err(ExitError::usage(
                 "this is one file of a share; give -o the name of a file, not of a folder, and no flag for folders",
             ));
         }
@@ -59,7 +59,7 @@ impl Version<'_> {
         Ok(Some((1, 0)))
     }
 
-    async fn fetch(&mut self, request: Fetch, destination: &Destination) -> Result<(), Failure> {
+    async fn fetch(&mut self, request: Fetch, destination: &Destination) -> Result<(), ExitError> {
         let mut session = Session::new(
             self.shared,
             request,
@@ -78,7 +78,7 @@ impl Version<'_> {
         pack: Address,
         file: &File,
         destination: &Destination,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ExitError> {
         let stop = self.shared.stop.clone();
         let output = match hold(destination).map_err(unwritable)? {
             Some(held) => Output::of_held(held, None, stop),
@@ -97,7 +97,7 @@ impl Version<'_> {
         let digest = blake3::Hasher::new().update_reader(&content)?.finalize();
         if !file.has_hash(&digest) {
             let what = anyhow!("the file does not match the folder's list");
-            return Err(Failure::new(Exit::DigestMismatch, what));
+            return Err(ExitError::new(Exit::DigestMismatch, what));
         }
         self.report
             .verified(pack.part(digest.into()).content().digest.to_string());

@@ -91,7 +91,7 @@ async fn a_range_outlasts_a_slow_restart() {
 
 #[tokio::test]
 async fn stalled_transfers_only_shorten_a_streams_chunks() {
-    let _stalled: Vec<_> = (0..10_000).map(|_| Share::take()).collect();
+    let _stalled: Vec<_> = (0..10_000).map(|_| BudgetShare::take()).collect();
     let (sender, mut stream) = stream(None);
     sender.send(started(&vec![0; 100_000], 1)).unwrap();
     sender.send(progress(100_000)).unwrap();

@@ -2,7 +2,7 @@
 
 use dfnode_api::policy::plain;
 use dfnode_api::sources::{HubChoice, PinnedHubs, RepositoryId, files_of};
-use dfnode_content::{Contents, Target};
+use dfnode_content::{ResolvedFiles, Target};
 use dfnode_source::hubs::HubPath;
 
 use crate::entries::job::AllJobs;
@@ -14,7 +14,7 @@ use crate::error::Error;
 /// If the upstream withholds a listed file, and the vendor may not take its place.
 pub(in crate::jobs) async fn needs_vendor(
     choice: &HubChoice<'_>,
-    outcome: &Result<Contents, Error>,
+    outcome: &Result<ResolvedFiles, Error>,
 ) -> Result<bool, Error> {
     let withheld = match outcome {
         Ok(contents) => {

@@ -10,7 +10,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::Target;
 use dfnode_content::image::RegistryLogin;
 use dfnode_node::get::Fetch;
-use dfnode_record::{Draft, MAX_VALUE_BYTES, PREHEATER_IDS, Role, Signer as _};
+use dfnode_record::{MAX_VALUE_BYTES, PREHEATER_IDS, Role, Signer as _, UnsignedEntry};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use super::resolve::{ResolvedNames, resolve};
 use super::variant::hash;
 use crate::actor::Actor;
 use crate::entries::draft;
-use crate::entries::job::{IDS, Selector, SourceProgress, Spec, feed_key, key_of, new_id};
+use crate::entries::job::{HostSelector, IDS, SourceProgress, Spec, feed_key, key_of, new_id};
 use crate::error::{Error, printable};
 use crate::jobs::Jobs;
 use crate::jobs::ending::replaced_by;
@@ -76,7 +76,7 @@ pub struct StartJob {
     pub password: Option<String>,
     /// For each name, the request as the command has prepared it with its user's files and variables.
     #[schemars(skip)]
-    pub prepared: BTreeMap<String, Prepared>,
+    pub prepared: BTreeMap<String, AuthorizedName>,
     /// The hash of the wish that this pin fulfils. Only the node sets it.
     #[serde(skip)]
     pub wish: Option<String>,
@@ -85,7 +85,7 @@ pub struct StartJob {
 /// A name with its credential.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Prepared {
+pub enum AuthorizedName {
     /// The login for an image.
     Image(RegistryLogin),
     /// The request for a URL.
@@ -149,11 +149,11 @@ impl StartJob {
         }
     }
 
-    fn selector(&self) -> Result<Selector, String> {
-        let mut selector = Selector {
+    fn selector(&self) -> Result<HostSelector, String> {
+        let mut selector = HostSelector {
             is_per_zone: self.every_zone,
             zone: self.zone.clone(),
-            ..Selector::default()
+            ..HostSelector::default()
         };
         for (key, value) in &self.labels {
             let Label(key, value) = Label::of_selector(&format!("{key}={value}"))?;
@@ -391,7 +391,7 @@ async fn write(
     check_length(&spec).map_err(|_| {
         Error::Invalid("the job is too long together with the pins that it replaces; end some with `dfnode unpin ID`".to_owned())
     })?;
-    let own = Draft {
+    let own = UnsignedEntry {
         until: lifetime.map(|lifetime| spec.created + lifetime),
         delegate: Some(record.identity.public()),
         ..draft(key_of(id), Some(&spec))?

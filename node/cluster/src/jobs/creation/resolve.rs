@@ -8,21 +8,21 @@ use dfnode_api::sources::{RepositoryId, with_retries};
 use dfnode_content::catalogue::notes::job::ResolvedName;
 use dfnode_content::catalogue::{Catalogue, Resolved};
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
-use dfnode_content::{Access, Contents, File, Selection, Target};
+use dfnode_content::{File, ResolvedFiles, Selection, SourceAccess, Target};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::ops::{ListFolder, Principal};
 use dfnode_source::caller_source::FILE_SCHEME;
-use dfnode_source::hubs::{Hub, HubPath, Question, is_hash};
+use dfnode_source::hubs::{FileQuery, Hub, HubPath, is_hash};
 use dfnode_source::{Page, check_scheme, is_web};
 use dfnode_tracker::Digest;
 use tokio::time::timeout;
 use url::Url;
 
-use super::request::{Prepared, StartJob};
+use super::request::{AuthorizedName, StartJob};
 use super::{hubs, region, variant};
 use crate::actor::Actor;
-use crate::entries::job::Variant;
+use crate::entries::job::ContentVariant;
 use crate::error::{Error, printable};
 use crate::jobs::Jobs;
 
@@ -40,7 +40,7 @@ const PUBLIC_TIMEOUT: Duration = Duration::from_secs(10);
 pub(in crate::jobs) struct ResolvedNames {
     /// Each name in its one spelling.
     pub(in crate::jobs) names: Vec<String>,
-    pub(in crate::jobs) variants: Vec<Variant>,
+    pub(in crate::jobs) variants: Vec<ContentVariant>,
     /// The upstream hub's repositories instead of which the vendor's were taken.
     pub(in crate::jobs) bypassed: Vec<RepositoryId>,
     pub(in crate::jobs) files: Vec<File>,
@@ -74,7 +74,7 @@ pub(in crate::jobs) async fn resolve(
         {
             request
                 .prepared
-                .insert(name.clone(), Prepared::Url(corrected.into()));
+                .insert(name.clone(), AuthorizedName::Url(corrected.into()));
             added = Box::pin(add(jobs, actor, request, &name, &mut found)).await;
         }
         added?;
@@ -114,7 +114,7 @@ fn for_feed(all: &[Resolved]) -> Vec<Resolved> {
 }
 
 /// Gives a single file of a branch its commit, as a listing does for the files of a folder.
-async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut Contents) -> Result<(), Error> {
+async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut ResolvedFiles) -> Result<(), Error> {
     let (Some(Ok(place)), [file], None) = (
         HubPath::of(&sent.url),
         &mut contents.files[..],
@@ -123,7 +123,7 @@ async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut Contents) -> Resu
         return Ok(());
     };
     if place.hub == Hub::HuggingFace && !is_hash(&place.revision) {
-        let question = Question {
+        let question = FileQuery {
             max_age: Duration::ZERO,
             wants_details: false,
         };
@@ -176,7 +176,7 @@ impl ResolvedNames {
         access: &JobAccess<'_>,
         request: &StartJob,
         target: &Target,
-        contents: &mut Contents,
+        contents: &mut ResolvedFiles,
     ) -> Result<String, Error> {
         let jobs = access.jobs;
         let uid = access.actor.caller().uid;
@@ -296,10 +296,10 @@ async fn add(
     let key = Box::pin(found.add_version(&access, request, &target, &mut contents)).await?;
     if let Some(choice) = choice.filter(|_| !is_at_upstream) {
         found.bypassed.extend(hubs::bypassed(&choice, &key));
-        let prepared = Prepared::Url(choice.at_vendor().into());
+        let prepared = AuthorizedName::Url(choice.at_vendor().into());
         request.prepared.insert(name.to_owned(), prepared);
     }
-    let Contents {
+    let ResolvedFiles {
         files, unusable, ..
     } = contents;
     let folder = key.trim_end_matches('/');
@@ -389,7 +389,7 @@ pub(in crate::jobs) fn fetch(request: &StartJob, name: &str, url: &Url) -> Fetch
     fetch.headers = request.headers.clone().into_iter().collect();
     let password = request.password.clone().unwrap_or_default();
     let mut fetch = match (request.prepared.get(name), request.username.clone()) {
-        (Some(Prepared::Url(prepared)), _) => Fetch::clone(prepared),
+        (Some(AuthorizedName::Url(prepared)), _) => Fetch::clone(prepared),
         (_, Some(user)) => fetch.with_auth(Auth::Basic { user, password }),
         (_, None) => fetch,
     };
@@ -406,7 +406,7 @@ fn login(request: &StartJob, name: &str) -> RegistryLogin {
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case("authorization"));
     match (request.prepared.get(name), header, request.username.clone()) {
-        (Some(Prepared::Image(login)), ..) => login.clone(),
+        (Some(AuthorizedName::Image(login)), ..) => login.clone(),
         (_, Some((_, value)), _) => RegistryLogin::Header(value.clone()),
         (_, _, Some(user)) => {
             RegistryLogin::Password(user, request.password.clone().unwrap_or_default())
@@ -429,7 +429,7 @@ pub(in crate::jobs) struct JobAccess<'a> {
     pub(in crate::jobs) is_lookup: bool,
 }
 
-impl Access for JobAccess<'_> {
+impl SourceAccess for JobAccess<'_> {
     type Error = Error;
 
     const IS_JOB: bool = true;
@@ -489,8 +489,8 @@ impl Access for JobAccess<'_> {
             .map_err(|error| Error::Source(name.to_string(), error))
     }
 
-    async fn share(&self, url: &Url) -> Result<Contents, Error> {
-        let mut contents = Contents::default();
+    async fn share(&self, url: &Url) -> Result<ResolvedFiles, Error> {
+        let mut contents = ResolvedFiles::default();
         for (part, fetch) in
             Box::pin(crate::jobs::shares::parts_of(self.jobs, url.as_str())).await?
         {

@@ -8,23 +8,23 @@ use dfnode_node::get::Fetch;
 use dfnode_source::is_web;
 use url::Url;
 
-use crate::entries::job::Variant;
+use crate::entries::job::ContentVariant;
 use crate::error::printable;
 
 /// The parameters of a store's or hub's URL that say how its server is reached.
 const SERVER: [&str; 3] = ["endpoint", "region", "addressing"];
 
 /// The variant of `target`. Its `request`, unless it is an image, has the normalized URL.
-pub(in crate::jobs) fn of(target: &Target, request: Option<&Fetch>) -> Variant {
+pub(in crate::jobs) fn of(target: &Target, request: Option<&Fetch>) -> ContentVariant {
     let key = target.key();
     let mut rest = String::new();
     if printable(&key) != key {
         rest = hash(key.trim_end_matches('/'));
     }
     let Some(request) = request.filter(|_| !matches!(target, Target::Share(_))) else {
-        return Variant {
+        return ContentVariant {
             rest,
-            ..Variant::default()
+            ..ContentVariant::default()
         };
     };
     let task_at = |url: &Url| task_of_url(url, &request.filter, "", &[], None);
@@ -48,7 +48,7 @@ pub(in crate::jobs) fn of(target: &Target, request: Option<&Fetch>) -> Variant {
         }
     }
     let own = Some(task).filter(|it| *it != task_at(url));
-    Variant {
+    ContentVariant {
         rest,
         endpoint: endpoint_of(url).map_or_default(|it| hash(&it)),
         request: own.map_or_default(|it| hash(&it.to_string())),
@@ -71,7 +71,7 @@ mod tests {
 
     use super::*;
 
-    fn variant(url: &str, headers: &[(&str, &str)]) -> Variant {
+    fn variant(url: &str, headers: &[(&str, &str)]) -> ContentVariant {
         let mut request = Fetch::new(normalize(&url.parse().unwrap()).unwrap());
         let headers = headers.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
         request.headers = headers.collect();
@@ -95,7 +95,7 @@ mod tests {
             let [one, other] = [1, 2].map(|it| variant(&format!("{start}{it}"), &[]));
             assert_eq!(one == other, is_same, "{start}");
         }
-        assert_eq!(variant("http://me:pw@h/f", &[]), Variant::default());
+        assert_eq!(variant("http://me:pw@h/f", &[]), ContentVariant::default());
         for (name, is_same) in [("Accept", false), ("Authorization", true)] {
             let [one, other] = ["a", "b"].map(|it| variant("http://h/f", &[(name, it)]));
             assert_eq!(one == other, is_same, "{name}");

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_gossip::{Member, PeerId};
-use dfnode_node::store::Space;
+use dfnode_node::store::SpaceLimits;
 use tokio::time::Instant;
 
 use super::plan::{Action, Plan, PlanInput, PreviousState};
-use super::room::Cache;
+use super::room::CacheCapacity;
 use super::rule::{
-    EntryStatus, LocalHold, MemberReports, Reason, agreed_time, is_taken_over, majority,
+    EntryStatus, LocalHold, MemberReports, ReleaseReason, agreed_time, is_taken_over, majority,
 };
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, place};
@@ -45,7 +45,7 @@ struct Disk {
 
 /// What a restart loses.
 #[derive(Default)]
-struct Memory {
+struct VolatileState {
     roster: Roster,
     inherited: BTreeSet<u32>,
     past: BTreeMap<u32, PreviousState>,
@@ -58,7 +58,7 @@ struct Host {
     card: (Member, Option<Bytes>),
     disk: Disk,
     backup: Disk,
-    memory: Memory,
+    memory: VolatileState,
     began: Instant,
     cache_bytes: u64,
     is_full: bool,
@@ -101,7 +101,7 @@ impl World {
             card: card(at, BTreeSet::new()),
             disk: Disk::default(),
             backup: Disk::default(),
-            memory: Memory::default(),
+            memory: VolatileState::default(),
             began: now,
             cache_bytes: LARGE_CACHE,
             is_full: false,
@@ -184,7 +184,7 @@ impl World {
 
     fn restart(&mut self, at: usize) {
         let host = &mut self.hosts[at];
-        (host.memory, host.began) = (Memory::default(), self.now);
+        (host.memory, host.began) = (VolatileState::default(), self.now);
         host.memory.inherited = host.disk.record.iter().map(|it| it.0).collect();
     }
 
@@ -269,8 +269,8 @@ impl World {
             began: host.began,
             inherited: &memory.inherited,
             has_unclaimed: false,
-            cache: Cache {
-                space: Space::fixed(host.cache_bytes),
+            cache: CacheCapacity {
+                space: SpaceLimits::fixed(host.cache_bytes),
                 references: &[],
                 holds: &disk.holds,
             },
@@ -302,7 +302,7 @@ impl World {
         let ((all, plan), others) = (self.plan(at, members), self.neighbours(at));
         let mut past: BTreeMap<_, _> = all.keys().map(|id| (*id, PreviousState::NoDuty)).collect();
         for (id, past) in &mut past {
-            if plan.ends.get(id) == Some(&Reason::Expired)
+            if plan.ends.get(id) == Some(&ReleaseReason::Expired)
                 || self.hosts[at].memory.past.get(id) == Some(&PreviousState::Expired)
             {
                 *past = PreviousState::Expired;
@@ -344,7 +344,8 @@ impl World {
             self.hosts[at].disk.holds.remove(&id);
             let was_last = self.hosts[at].disk.files.remove(&id) && self.holders(id).is_empty();
             assert!(
-                !self.is_promised(&self.jobs[&id]) || reason == Reason::TakenOver && !was_last,
+                !self.is_promised(&self.jobs[&id])
+                    || reason == ReleaseReason::TakenOver && !was_last,
                 "seed {}: host {at} has wrongly given up job {id}, because {reason}",
                 self.seed
             );

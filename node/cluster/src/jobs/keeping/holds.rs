@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_node::metrics::Metric;
-use dfnode_node::store::{Space, Store, version_id};
+use dfnode_node::store::{SpaceLimits, Store, version_id};
 use dfnode_node::{Warning, WarningKind};
 use dfnode_record::Record;
 use dfnode_tracker::TaskId;
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::receipt::{Receipt, hold_id, stored};
-use super::room::Cache;
-use super::rule::{EntryStatus, LocalHold, Reason};
+use super::room::CacheCapacity;
+use super::rule::{EntryStatus, LocalHold, ReleaseReason};
 use crate::entries::job::{self, AllJobs, Job};
 use crate::jobs::Jobs;
 use crate::jobs::status::progress::Problem;
@@ -142,7 +142,7 @@ impl Holds {
     }
 
     /// Ends a hold, and returns whether that worked. The next plan tries again.
-    pub(super) async fn end(&mut self, id: u32, reason: Reason) -> bool {
+    pub(super) async fn end(&mut self, id: u32, reason: ReleaseReason) -> bool {
         if let Err(error) = self.jobs.cx.node.hooks().end_hold(&hold_id(id)).await {
             debug!(job = id, %error, "cannot end a hold");
             return false;
@@ -177,11 +177,11 @@ impl Holds {
     }
 
     /// Updates the metric and the warnings.
-    pub(super) fn report(&mut self, all: &AllJobs, space: Space) {
+    pub(super) fn report(&mut self, all: &AllJobs, space: SpaceLimits) {
         let Some(store) = self.jobs.cx.node.hooks().store() else {
             return;
         };
-        let cache = Cache {
+        let cache = CacheCapacity {
             space,
             references: &store.references(),
             holds: &self.kept,

@@ -7,8 +7,8 @@ use dfnode_gossip::PeerId;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
-use super::room::{Budget, Cache, Room};
-use super::rule::{EntryStatus, Evidence, LocalHold, MemberReports, Reason};
+use super::room::{CacheCapacity, QuotaOwner, Room};
+use super::rule::{EntryStatus, LocalHold, MemberReports, ReleaseEvidence, ReleaseReason};
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, is_abandoned, place};
 use crate::jobs::status::progress::Problem;
@@ -29,7 +29,7 @@ pub(super) struct PlanInput<'a> {
     pub(super) inherited: &'a BTreeSet<u32>,
     /// Whether it may have promised any of its files, as after an upgrade from a release without holds.
     pub(super) has_unclaimed: bool,
-    pub(super) cache: Cache<'a>,
+    pub(super) cache: CacheCapacity<'a>,
     pub(super) past: &'a dyn Fn(u32) -> PreviousState,
     pub(super) standing: &'a dyn Fn(u32) -> EntryStatus,
     /// The block of a job or hold, in words.
@@ -64,7 +64,7 @@ pub(super) type Decision = Result<Action, Problem>;
 pub(super) struct Plan {
     pub(super) decisions: Vec<(Arc<Job>, Decision)>,
     /// These holds end, after the new ones have been taken.
-    pub(super) ends: BTreeMap<u32, Reason>,
+    pub(super) ends: BTreeMap<u32, ReleaseReason>,
 }
 
 impl PlanInput<'_> {
@@ -80,7 +80,7 @@ impl PlanInput<'_> {
         active.retain(|job| {
             plan.ends
                 .get(&job.id)
-                .is_none_or(|it| *it == Reason::Blocked)
+                .is_none_or(|it| *it == ReleaseReason::Blocked)
         });
         // A job may be handed over meanwhile, and a key that changes during a sort makes it panic.
         active.sort_by_cached_key(|job| {
@@ -113,7 +113,7 @@ impl PlanInput<'_> {
         plan
     }
 
-    fn evidence(&self, id: u32, kept: &LocalHold, all: &AllJobs) -> Evidence {
+    fn evidence(&self, id: u32, kept: &LocalHold, all: &AllJobs) -> ReleaseEvidence {
         let standing = (self.standing)(id);
         let renews = |job: &Arc<Job>| {
             let mut shares = job.spec.share.iter().zip(&kept.share);
@@ -124,7 +124,7 @@ impl PlanInput<'_> {
                     PreviousState::New | PreviousState::Duty
                 )
         };
-        Evidence {
+        ReleaseEvidence {
             standing,
             is_blocked: (self.block_of)(id).is_some()
                 && (kept.share.is_some() || !kept.tasks.iter().any(|it| (self.is_cached)(*it))),
@@ -180,7 +180,7 @@ impl PlanInput<'_> {
             return room.check_preheat(&job.files, job.bytes);
         }
         let is_share = job.spec.share.is_some();
-        let budget = Budget::of(is_share);
+        let budget = QuotaOwner::of(is_share);
         // The command has checked the room for this host's own share, which may have no other copy.
         let is_due = (self.has_unclaimed || is_share && job.asking_host == self.me)
             && self.has_files(job)
@@ -197,7 +197,7 @@ impl PlanInput<'_> {
 mod tests {
     use std::time::Duration;
 
-    use dfnode_node::store::Space;
+    use dfnode_node::store::SpaceLimits;
 
     use super::*;
     use crate::members::roster::example;
@@ -223,8 +223,8 @@ mod tests {
             began,
             inherited: &since_restart.map_or_default(|_| all.keys().copied().collect()),
             has_unclaimed: false,
-            cache: Cache {
-                space: Space::fixed(100),
+            cache: CacheCapacity {
+                space: SpaceLimits::fixed(100),
                 references: &[],
                 holds: &holds,
             },

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::hooks::UNCLAIMED;
 use dfnode_node::metrics::Metric;
-use dfnode_node::store::{Space, Store, UnsavedHold, version_id};
+use dfnode_node::store::{SpaceLimits, Store, UnsavedHold, version_id};
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -16,8 +16,8 @@ use super::evidence;
 use super::holds::Holds;
 use super::plan::{Action, Plan, PlanInput, PreviousState};
 use super::requests::end_preliminary;
-use super::room::Cache;
-use super::rule::{EntryStatus, MemberReports, Reason};
+use super::room::CacheCapacity;
+use super::rule::{EntryStatus, MemberReports, ReleaseReason};
 use crate::entries::job::{AllJobs, Job};
 use crate::entries::share::check_blocks;
 use crate::jobs::Jobs;
@@ -160,7 +160,7 @@ impl Reconciler {
         self.write_holds().await;
         drop(of_readers);
         for (id, reason) in plan.ends {
-            if self.holds.end(id, reason).await && reason == Reason::Expired {
+            if self.holds.end(id, reason).await && reason == ReleaseReason::Expired {
                 self.expired.insert(id);
             }
         }
@@ -210,7 +210,7 @@ impl Reconciler {
         &self,
         all: &AllJobs,
         store: &Store,
-        space: Space,
+        space: SpaceLimits,
         standings: &BTreeMap<u32, EntryStatus>,
         members: MemberReports,
     ) -> Plan {
@@ -223,7 +223,7 @@ impl Reconciler {
             began: self.began,
             inherited: &self.inherited,
             has_unclaimed: self.has_unclaimed,
-            cache: Cache {
+            cache: CacheCapacity {
                 space,
                 references: &store.references(),
                 holds: &self.holds.kept,

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::evidence;
 use super::receipt::{hold_id, stored};
-use super::room::{Budget, Cache};
+use super::room::{CacheCapacity, QuotaOwner};
 use super::rule::majority;
 use crate::entries::job::File;
 use crate::entries::share::Share;
@@ -139,14 +139,14 @@ pub(in crate::jobs) async fn source_error(
     if error == GetError::NoSpace
         && let Some(store) = jobs.cx.node.hooks().store()
     {
-        let cache = Cache {
+        let cache = CacheCapacity {
             space: store.space().await,
             references: &store.references(),
             holds: &stored(jobs).map(|(id, _, kept)| (id, kept)).collect(),
         };
         let room = cache.room(&jobs.all(), &[]);
         let bytes = bytes.max(store.refused_bytes().saturating_sub(room.used()));
-        if let Err(why) = room.check(Budget::Pins, &[], bytes) {
+        if let Err(why) = room.check(QuotaOwner::Pins, &[], bytes) {
             name = format!("{name} (the host that reads it {why})");
         }
     }
@@ -162,12 +162,12 @@ pub(crate) async fn check_room(
     ended: &[u32],
 ) -> Result<(), Error> {
     let store = jobs.cx.node.hooks().store().ok_or_else(OpError::stopping)?;
-    let cache = Cache {
+    let cache = CacheCapacity {
         space: store.space().await,
         references: &store.references(),
         holds: &stored(jobs).map(|(id, _, kept)| (id, kept)).collect(),
     };
-    if !files.is_empty() && cache.has_holds_on(Budget::Shares, files) {
+    if !files.is_empty() && cache.has_holds_on(QuotaOwner::Shares, files) {
         return Ok(());
     }
     let all = jobs.all();
@@ -178,10 +178,10 @@ pub(crate) async fn check_room(
         .filter(|job| job.spec.share.is_some() && job.asking_host == jobs.cx.node.peer())
     {
         if !ended.contains(&job.id) && job.files.iter().any(|it| store.has_all(it.task)) {
-            room.take(Budget::Shares, &job.files, job.bytes);
+            room.take(QuotaOwner::Shares, &job.files, job.bytes);
         }
     }
-    room.check(Budget::Shares, files, bytes).map_err(|why| {
+    room.check(QuotaOwner::Shares, files, bytes).map_err(|why| {
         Error::Failed(format!(
             "this host {why}; `dfnode unshare` frees the room of a share"
         ))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_node::store::Space;
+use dfnode_node::store::SpaceLimits;
 use dfnode_tracker::TaskId;
 use indicatif::BinaryBytes;
 
@@ -13,12 +13,12 @@ use crate::jobs::versions::room_id;
 
 /// Whose room a job takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Budget {
+pub(super) enum QuotaOwner {
     Pins,
     Shares,
 }
 
-impl Budget {
+impl QuotaOwner {
     pub(super) const fn of(is_share: bool) -> Self {
         if is_share { Self::Shares } else { Self::Pins }
     }
@@ -26,8 +26,8 @@ impl Budget {
 
 /// A host's cache with its holds.
 #[derive(Clone, Copy)]
-pub(super) struct Cache<'a> {
-    pub(super) space: Space,
+pub(super) struct CacheCapacity<'a> {
+    pub(super) space: SpaceLimits,
     /// The tasks that lie in files outside the cache.
     pub(super) references: &'a [TaskId],
     pub(super) holds: &'a BTreeMap<u32, LocalHold>,
@@ -35,7 +35,7 @@ pub(super) struct Cache<'a> {
 
 /// What a host keeps, and may keep.
 pub(super) struct Room {
-    space: Space,
+    space: SpaceLimits,
     pins: Usage,
     shares: Usage,
 }
@@ -48,26 +48,26 @@ struct Usage {
     counted: BTreeSet<TaskId>,
 }
 
-impl Cache<'_> {
+impl CacheCapacity<'_> {
     /// What the holds take, which may be more than the limits. Those that are `leaving` do not count.
     pub(super) fn room(&self, all: &AllJobs, leaving: &[u32]) -> Room {
         Room {
             space: self.space,
-            pins: self.usage(Budget::Pins, all, leaving),
-            shares: self.usage(Budget::Shares, all, leaving),
+            pins: self.usage(QuotaOwner::Pins, all, leaving),
+            shares: self.usage(QuotaOwner::Shares, all, leaving),
         }
     }
 
-    fn usage(&self, budget: Budget, all: &AllJobs, leaving: &[u32]) -> Usage {
+    fn usage(&self, budget: QuotaOwner, all: &AllJobs, leaving: &[u32]) -> Usage {
         let mut room = Usage::default();
         // A pin takes a copy of such a file.
-        if budget == Budget::Shares {
+        if budget == QuotaOwner::Shares {
             room.counted.extend(self.references);
         }
         let holds = || {
             self.holds
                 .iter()
-                .filter(|(_, it)| Budget::of(it.share.is_some()) == budget)
+                .filter(|(_, it)| QuotaOwner::of(it.share.is_some()) == budget)
         };
         // Jobs of the same files have one list.
         let mut lists = BTreeSet::new();
@@ -86,11 +86,11 @@ impl Cache<'_> {
     }
 
     /// Whether one hold has all these files, so that keeping them once more costs nothing.
-    pub(super) fn has_holds_on(&self, budget: Budget, files: &[File]) -> bool {
+    pub(super) fn has_holds_on(&self, budget: QuotaOwner, files: &[File]) -> bool {
         let mut holds = self
             .holds
             .values()
-            .filter(|it| Budget::of(it.share.is_some()) == budget);
+            .filter(|it| QuotaOwner::of(it.share.is_some()) == budget);
         holds.any(|kept| {
             files
                 .iter()
@@ -122,15 +122,20 @@ impl Room {
     }
 
     /// Fails with the end of a sentence about the host if the pin or share does not fit.
-    pub(super) fn check(&self, budget: Budget, files: &[File], bytes: u64) -> Result<(), String> {
+    pub(super) fn check(
+        &self,
+        budget: QuotaOwner,
+        files: &[File],
+        bytes: u64,
+    ) -> Result<(), String> {
         match budget {
-            Budget::Pins => check(
+            QuotaOwner::Pins => check(
                 self.space,
                 self.pins.needed(files, bytes),
                 self.used_before_pin(),
                 0,
             ),
-            Budget::Shares => {
+            QuotaOwner::Shares => {
                 let needed = self.shares.needed(files, bytes);
                 check(
                     self.space,
@@ -149,24 +154,24 @@ impl Room {
             .needed(files, bytes)
             .min(self.shares.needed(files, bytes));
         let used = self.used_before_pin();
-        let mut space = Space::fixed(self.space.cache_bytes);
+        let mut space = SpaceLimits::fixed(self.space.cache_bytes);
         if !self.space.is_fixed {
             space.cache_bytes = space.cache_bytes.saturating_add(used);
         }
         check(space, needed, used, 0)
     }
 
-    pub(super) fn take(&mut self, budget: Budget, files: &[File], bytes: u64) {
+    pub(super) fn take(&mut self, budget: QuotaOwner, files: &[File], bytes: u64) {
         let usage = match budget {
-            Budget::Pins => &mut self.pins,
-            Budget::Shares => &mut self.shares,
+            QuotaOwner::Pins => &mut self.pins,
+            QuotaOwner::Shares => &mut self.shares,
         };
         usage.used = usage.used.saturating_add(usage.needed(files, bytes));
         usage.counted.extend(files.iter().map(room_id));
     }
 }
 
-fn check(space: Space, needed: u64, used: u64, shares: u64) -> Result<(), String> {
+fn check(space: SpaceLimits, needed: u64, used: u64, shares: u64) -> Result<(), String> {
     if needed == 0 {
         return Ok(());
     }

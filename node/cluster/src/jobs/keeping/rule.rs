@@ -55,7 +55,7 @@ pub(super) struct MemberReports {
 
 /// All that may end a hold. The quota, other jobs and callers' requests are not part of it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Evidence {
+pub(super) struct ReleaseEvidence {
     pub(super) standing: EntryStatus,
     /// Whether a block covers the share, or has left none of the pin's files on this host.
     pub(super) is_blocked: bool,
@@ -70,7 +70,7 @@ pub(super) struct Evidence {
 
 /// Why a hold ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(super) enum ReleaseReason {
     Blocked,
     Ended,
     Discarded,
@@ -97,19 +97,21 @@ impl LocalHold {
     }
 
     /// Why this hold ends, if it does.
-    pub(super) fn end(&self, evidence: &Evidence) -> Option<Reason> {
-        let Evidence {
+    pub(super) fn end(&self, evidence: &ReleaseEvidence) -> Option<ReleaseReason> {
+        let ReleaseEvidence {
             now,
             unix_ms,
             members,
             ..
         } = *evidence;
         match evidence.standing {
-            _ if evidence.is_blocked => Some(Reason::Blocked),
-            _ if self.witnesses_of_expiry(now, unix_ms, members) >= 2 => Some(Reason::Expired),
-            _ if evidence.is_taken_over => Some(Reason::TakenOver),
-            EntryStatus::Ended if !evidence.awaits_renewal => Some(Reason::Ended),
-            EntryStatus::Revoked if members.is_caught_up => Some(Reason::Discarded),
+            _ if evidence.is_blocked => Some(ReleaseReason::Blocked),
+            _ if self.witnesses_of_expiry(now, unix_ms, members) >= 2 => {
+                Some(ReleaseReason::Expired)
+            }
+            _ if evidence.is_taken_over => Some(ReleaseReason::TakenOver),
+            EntryStatus::Ended if !evidence.awaits_renewal => Some(ReleaseReason::Ended),
+            EntryStatus::Revoked if members.is_caught_up => Some(ReleaseReason::Discarded),
             EntryStatus::Open | EntryStatus::Ended | EntryStatus::Revoked => None,
         }
     }
@@ -150,7 +152,7 @@ pub(super) fn is_taken_over(placement: &Placement<'_>, replies: &[HostJobState])
     staying.count() >= placement.wanted.clamp(1, MAX_SUCCESSORS)
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for ReleaseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Blocked => "it is blocked",

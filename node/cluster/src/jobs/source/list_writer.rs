@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_node::hooks::JobNote;
-use dfnode_record::{Budget, Draft, MAX_VALUE_BYTES, child_key};
+use dfnode_record::{Budget, MAX_VALUE_BYTES, UnsignedEntry, child_key};
 use tracing::warn;
 
 use crate::entries::job::{File, Files, Job, SourceProgress};
@@ -19,14 +19,14 @@ const MAX_ADDITIONS: u32 = 512;
 
 /// The growing list of a job's files.
 #[derive(Default)]
-pub(in crate::jobs) struct Listing {
+pub(in crate::jobs) struct GrowingList {
     pub(in crate::jobs) additions: u32,
     /// The number of entries of a short list.
     entries: usize,
     long: Option<Arc<List>>,
 }
 
-impl Listing {
+impl GrowingList {
     /// Lists further files of the job with the key `job`. Returns whether that has changed its `feed`.
     pub(in crate::jobs) fn add(
         &mut self,
@@ -79,7 +79,7 @@ pub(crate) fn of_files(
     job: &str,
     feed: &mut SourceProgress,
     files: &Files,
-) -> Result<Vec<Draft>, Error> {
+) -> Result<Vec<UnsignedEntry>, Error> {
     let mut inside = Vec::new();
     if feed.files <= MAX_SHORT {
         inside.extend(drafts(job, FILES, 0, files));
@@ -121,7 +121,11 @@ pub(in crate::jobs) fn write_notes(
 }
 
 /// The entries in which release 2059bc71 looks for a long list. They leave an eighth of the budget to other jobs.
-fn copy_for_older(record: &RecordStore, job: &str, files: &[File]) -> Result<Vec<Draft>, Error> {
+fn copy_for_older(
+    record: &RecordStore,
+    job: &str,
+    files: &[File],
+) -> Result<Vec<UnsignedEntry>, Error> {
     let (budget, bytes) = (Budget::of(job), count_entries(files) * MAX_VALUE_BYTES);
     if record.lock().used(budget) + bytes <= budget.limit() / 8 * 7 {
         return Ok(drafts(job, FILES, 0, files).collect());
@@ -175,9 +179,9 @@ fn update_copy(jobs: &Jobs, job: &Job, has_older: bool) -> Result<(), Error> {
     let keys: BTreeSet<_> = copy.map(|it| it.key.clone()).collect();
     let mut drafts = Vec::new();
     if !job.is_active() && record.lock().used(Budget::Jobs) > Budget::Jobs.limit() / 4 {
-        drafts.extend(keys.into_iter().map(|key| Draft {
+        drafts.extend(keys.into_iter().map(|key| UnsignedEntry {
             key,
-            ..Draft::default()
+            ..UnsignedEntry::default()
         }));
     } else if has_older && job.is_active() && job.is_listed && Some(keys.len()) < job.feed.lists {
         drafts = copy_for_older(record, &own.key, &job.files)?;

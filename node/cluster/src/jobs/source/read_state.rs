@@ -3,7 +3,7 @@
 use dfnode_api::get::WaitReasonCell;
 use dfnode_tracker::{TaskId, VersionId};
 
-use super::retries::Attempt;
+use super::retries::AttemptFindings;
 
 /// What the attempts at one file have found.
 #[derive(Default)]
@@ -25,9 +25,9 @@ impl ReadState {
         }
     }
 
-    pub(in crate::jobs) fn end_attempt(&mut self) -> Attempt {
+    pub(in crate::jobs) fn end_attempt(&mut self) -> AttemptFindings {
         self.is_failing = true;
-        Attempt {
+        AttemptFindings {
             bytes: self.bytes,
             is_final: self.wait.take().is_some_and(|it| it.has_final_failure()),
         }

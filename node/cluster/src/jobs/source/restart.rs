@@ -16,20 +16,20 @@ use dfnode_base::private_file;
 use dfnode_content::image::RegistryLogin;
 use dfnode_node::get::{Caller, Fetch, HeaderRole};
 use dfnode_node::ops::Principal;
-use dfnode_record::{Draft, child_key};
+use dfnode_record::{UnsignedEntry, child_key};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
-use super::retries::{Attempt, Retries};
+use super::retries::{AttemptFindings, Retries};
 use super::{JobSource, supervise, write_feed};
 use crate::actor::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Job, SourceProgress, feed_key, key_of};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::creation::request::{Prepared, StartJob};
+use crate::jobs::creation::request::{AuthorizedName, StartJob};
 use crate::jobs::creation::resolve::resolve;
 use crate::jobs::placement::GRACE;
 use crate::record::sync::pull_all;
@@ -64,14 +64,14 @@ impl SavedRequest {
         let mut urls: Vec<_> = request.names.iter().flat_map(|it| it.parse()).collect();
         for prepared in request.prepared.values_mut() {
             match prepared {
-                Prepared::Image(login) => *login = RegistryLogin::Anonymous,
-                Prepared::Url(fetch) if fetch.has_credentials() => {
+                AuthorizedName::Image(login) => *login = RegistryLogin::Anonymous,
+                AuthorizedName::Url(fetch) if fetch.has_credentials() => {
                     let mut bare = Fetch::new(fetch.url.clone());
                     bare.cacert = fetch.cacert.take();
                     urls.push(bare.url.clone());
                     **fetch = bare;
                 }
-                Prepared::Url(_) => {}
+                AuthorizedName::Url(_) => {}
             }
         }
         let has_login = urls.into_iter().any(|it| Fetch::new(it).has_credentials());
@@ -220,7 +220,7 @@ async fn reopen(
         let Error::Source(_, cause) = &error else {
             return Err(error);
         };
-        let pause = retries.next(Instant::now(), cause, Attempt::default());
+        let pause = retries.next(Instant::now(), cause, AttemptFindings::default());
         sleep(pause.ok_or(error)?).await;
     }
     Ok(None)
@@ -267,7 +267,7 @@ fn fail(jobs: &Jobs, job: &Job, why: &str) {
         error: Some(why.to_owned()),
         ..job.feed.clone()
     };
-    let failure = draft(key, Some(&feed)).map(|it| Draft { number, ..it });
+    let failure = draft(key, Some(&feed)).map(|it| UnsignedEntry { number, ..it });
     if failure.and_then(|it| jobs.record.write(vec![it])).is_ok() {
         warn!(
             job = job.id,
@@ -296,7 +296,7 @@ mod tests {
         .unwrap();
         let token = "secret".to_owned();
         let fetch = Fetch::new("hf://o/r".parse().unwrap()).with_auth(Auth::Bearer { token });
-        let prepared = Prepared::Url(fetch.into());
+        let prepared = AuthorizedName::Url(fetch.into());
         request.prepared.insert("hf://o/r".to_owned(), prepared);
         let text =
             serde_json::to_string(&SavedRequest::of(&actor, request.clone()).unwrap()).unwrap();

@@ -19,7 +19,7 @@ const PIN_PATIENCE: Duration = Duration::from_hours(24);
 
 /// What an attempt has learned besides its error.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::jobs) struct Attempt {
+pub(in crate::jobs) struct AttemptFindings {
     /// How many bytes of the file this host had at its end.
     pub(in crate::jobs) bytes: u64,
     /// Whether the source's last failure will repeat itself, as an untrusted certificate does.
@@ -32,11 +32,11 @@ pub(in crate::jobs) struct Retries {
     /// Whether each attempt gets a new token if the last one has expired.
     can_log_in: bool,
     most_bytes: u64,
-    streak: Option<Streak>,
+    streak: Option<FailureStreak>,
 }
 
 /// The failures since the last progress.
-struct Streak {
+struct FailureStreak {
     since: Instant,
     failures: u32,
     was_refused: bool,
@@ -61,14 +61,14 @@ impl Retries {
         &mut self,
         now: Instant,
         error: &GetError,
-        attempt: Attempt,
+        attempt: AttemptFindings,
     ) -> Option<Duration> {
         let has_progressed = attempt.bytes > self.most_bytes;
         if has_progressed {
             self.most_bytes = attempt.bytes;
             self.streak = None;
         }
-        let streak = self.streak.get_or_insert(Streak {
+        let streak = self.streak.get_or_insert(FailureStreak {
             since: now,
             failures: 0,
             was_refused: false,
@@ -116,7 +116,7 @@ mod tests {
     fn minutes(is_pin: bool, error: &GetError, is_final: bool) -> u64 {
         let (began, mut waited) = (Instant::now(), Duration::ZERO);
         let mut retries = Retries::new(is_pin, true);
-        let attempt = Attempt { bytes: 1, is_final };
+        let attempt = AttemptFindings { bytes: 1, is_final };
         while let Some(pause) = retries.next(began + waited, error, attempt) {
             waited += pause;
         }
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_long_layer_may_outlast_many_tokens() {
         let (mut retries, mut now) = (Retries::new(false, true), Instant::now());
-        let mut attempt = Attempt::default();
+        let mut attempt = AttemptFindings::default();
         for bytes in 0..100 {
             now += Duration::from_mins(1);
             attempt.bytes = bytes;

@@ -14,9 +14,9 @@ const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
 
 /// How many bytes each host had, and when.
 #[derive(Debug, Default)]
-pub(in crate::jobs) struct History(BTreeMap<PeerId, VecDeque<(Instant, u64)>>);
+pub(in crate::jobs) struct ProgressSamples(BTreeMap<PeerId, VecDeque<(Instant, u64)>>);
 
-impl History {
+impl ProgressSamples {
     pub(in crate::jobs) fn add(&mut self, peer: PeerId, at: Instant, bytes: u64) {
         let samples = self.0.entry(peer).or_default();
         // The time before the first byte says nothing about the rate.
@@ -55,7 +55,7 @@ mod tests {
         let (peer, start, mut history) = (
             PeerId::from_bytes([1; 32]),
             Instant::now(),
-            History::default(),
+            ProgressSamples::default(),
         );
         let mut left = |second: u64, bytes| {
             history.add(peer, start + Duration::from_secs(second), bytes);

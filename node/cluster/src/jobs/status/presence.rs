@@ -7,9 +7,9 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::{Catalogue, Presence, look_for};
 use dfnode_content::image::RegistryLogin;
 use dfnode_content::registry::tasks_at;
-use dfnode_content::{Access as _, Selection, Target, resolve};
+use dfnode_content::{Selection, SourceAccess as _, Target, resolve};
 use dfnode_node::get::{GetError, TaskName};
-use dfnode_node::ops::{Meaning, OpError, Principal};
+use dfnode_node::ops::{OpError, Principal, StaleResolution};
 use dfnode_source::share::{self, Address};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -279,7 +279,7 @@ impl PresenceQuery<'_> {
     }
 
     /// Whether a download would get the version of `meaning` at present.
-    async fn is_in_effect(&mut self, target: &Target, meaning: &Meaning) -> bool {
+    async fn is_in_effect(&mut self, target: &Target, meaning: &StaleResolution) -> bool {
         let jobs = self.access.jobs;
         let Some(url) = target.url() else {
             let contents = resolve(target, &Selection::default(), &mut self.access).await;

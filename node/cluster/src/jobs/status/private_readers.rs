@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::Target;
-use dfnode_content::catalogue::{Catalogue, Group};
+use dfnode_content::catalogue::{Catalogue, NamedVersion};
 use dfnode_node::get::Fetch;
 use dfnode_source::hubs::HubPath;
 use futures::future::join_all;
@@ -108,7 +108,7 @@ pub(crate) async fn try_login(
 }
 
 /// The user must get each file that this host has, or any one if the hub calls the model ungated.
-async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: Group) -> Option<()> {
+async fn ask(jobs: &Jobs, uid: u32, sent: &Fetch, group: NamedVersion) -> Option<()> {
     let reader = (uid, group.family.clone(), group.source.clone());
     if jobs.readers.has(&reader) {
         return None;

@@ -10,7 +10,7 @@ use dfnode_node::store::UnsavedHold;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::forecast::History;
+use super::forecast::ProgressSamples;
 use crate::error::printable;
 use crate::jobs::versions::Versions;
 
@@ -102,17 +102,17 @@ pub(crate) struct HostJobState {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::jobs) struct Survey {
+pub(in crate::jobs) struct HostReports {
     pub(in crate::jobs) ended: Option<Instant>,
     pub(in crate::jobs) replies: BTreeMap<PeerId, HostJobState>,
-    pub(in crate::jobs) history: History,
+    pub(in crate::jobs) history: ProgressSamples,
     /// The hosts' bytes and readiness, and since when they have been so.
     standstill: Option<(HostGains, Instant)>,
 }
 
 type HostGains = Vec<(PeerId, u64, bool)>;
 
-impl Survey {
+impl HostReports {
     /// For how long the same hosts have gained nothing.
     pub(in crate::jobs) fn idle(&mut self, now: Instant) -> Duration {
         let gains: HostGains = self

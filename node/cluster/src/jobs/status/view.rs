@@ -9,7 +9,7 @@ use dfnode_view::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::progress::{Problem, Survey};
+use super::progress::{HostReports, Problem};
 use crate::entries::job::{HostProgress, Job};
 use crate::error::printable;
 use crate::jobs::placement::{Placement, is_abandoned};
@@ -144,7 +144,7 @@ impl JobView {
         by: String,
         roster: &Roster,
         placement: &Placement<'_>,
-        survey: &Survey,
+        survey: &HostReports,
     ) -> Self {
         let (spec, feed) = (&job.spec, &job.feed);
         let end = feed.end.clone().unwrap_or_default();
@@ -201,7 +201,7 @@ impl JobView {
 
     /// Corrects the ready hosts of a preheat that has ended: hosts that are gone, or that report lost files, do not
     /// count.
-    fn check_end(&mut self, placement: &Placement<'_>, survey: &Survey) {
+    fn check_end(&mut self, placement: &Placement<'_>, survey: &HostReports) {
         let loss = |host: &Host| {
             survey
                 .replies
@@ -257,7 +257,7 @@ impl JobView {
         job: &Job,
         roster: &Roster,
         placement: &Placement<'_>,
-        survey: &Survey,
+        survey: &HostReports,
     ) {
         let reply = |host: &Host| {
             survey
@@ -452,7 +452,7 @@ fn expected_bytes(job: &Job) -> u64 {
     job.bytes.max(mean.saturating_mul(job.feed.files as u64))
 }
 
-fn forecast(job: &Job, placement: &Placement<'_>, survey: &Survey) -> Option<Forecast> {
+fn forecast(job: &Job, placement: &Placement<'_>, survey: &HostReports) -> Option<Forecast> {
     let is_moving = |host: &&&Host| {
         survey
             .replies

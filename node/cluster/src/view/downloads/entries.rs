@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_api::names::Audience;
-use dfnode_content::catalogue::Group;
+use dfnode_content::catalogue::NamedVersion;
 use dfnode_node::hooks::{BatchRecord, Record, Snapshot};
 use dfnode_node::ops::Principal;
 use dfnode_source::image_names::IMAGE_REGISTRY;
@@ -15,14 +15,14 @@ use dfnode_view::downloads::Subject;
 
 use super::{Visibility, parts};
 use crate::view::View;
-use crate::view::names::{Address, Index, is_public_image};
+use crate::view::names::{NamesByTask, ParsedUrl, is_public_image};
 
 /// How much of a digest names a layer.
 const SHORT_DIGEST: usize = 12;
 
 /// One download of this host.
 #[derive(Clone)]
-pub(super) struct Entry {
+pub(super) struct NamedDownload {
     pub(super) record: Record,
     /// Without its name unless the asker may see that.
     pub(super) subject: Subject,
@@ -33,12 +33,12 @@ pub(super) struct Entry {
     /// Whether the asker may see it, or knows it.
     pub(super) is_shown: bool,
     /// Its files, if it is the sum of their downloads.
-    pub(super) files: Option<Files>,
+    pub(super) files: Option<FileCounts>,
 }
 
 /// The files of a folder, model, image or share.
 #[derive(Clone)]
-pub(super) struct Files {
+pub(super) struct FileCounts {
     pub(super) done: u64,
     pub(super) wanted: u64,
     pub(super) is_growing: bool,
@@ -47,7 +47,7 @@ pub(super) struct Files {
     pub(super) troubled: Option<Record>,
 }
 
-impl Entry {
+impl NamedDownload {
     /// `subject` has its name, which this withholds unless the asker may see the record's URL.
     pub(super) fn new(record: Record, subject: Subject, sight: &Visibility) -> Self {
         let subject = record.request.url.map(|_| subject);
@@ -82,7 +82,7 @@ impl Entry {
             (batch.more_names > 0).then(|| format!("and {} more", batch.more_names).into());
         subject.length = subject.length.filter(|_| !totals.is_growing);
         (subject.has_files, subject.files) = (true, totals.files);
-        let files = Some(Files {
+        let files = Some(FileCounts {
             done: totals.done_files,
             wanted: totals.files,
             is_growing: totals.is_growing,
@@ -105,7 +105,7 @@ impl Entry {
 }
 
 /// The running downloads, the oldest first, and then the ended ones, the latest first.
-pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<Entry> {
+pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<NamedDownload> {
     let Snapshot {
         mut records,
         batches,
@@ -117,14 +117,14 @@ pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<Entry> {
         )
     };
     records.sort_by_key(order);
-    let address = |it: &Record| Address::of(it.request.url.for_node(), it.task);
+    let address = |it: &Record| ParsedUrl::of(it.request.url.for_node(), it.task);
     let mut addresses = records.iter().filter_map(address);
     let index = if addresses.any(|it| it.group().1 != Kind::Folder) {
         view.index().await
     } else {
         Arc::default()
     };
-    let groups_of = |it: &Record, address: Option<&Address>| {
+    let groups_of = |it: &Record, address: Option<&ParsedUrl>| {
         let known = it.task.zip(address);
         known.map_or_default(|(task, it)| index.groups_of(task, it))
     };
@@ -141,7 +141,7 @@ pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<Entry> {
     let begun: Pulls<'_> = records.iter().filter_map(only_share).collect();
     let batches = batches.into_iter();
     let mut batches: BTreeMap<_, _> = batches
-        .map(|it| (it.number, Entry::of_batch(it, sight)))
+        .map(|it| (it.number, NamedDownload::of_batch(it, sight)))
         .collect();
     let (mut entries, mut images) = (Vec::new(), parts::DownloadGroups::default());
     for mut record in records {
@@ -161,7 +161,7 @@ pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<Entry> {
             None if record.request.packed_files.is_some() => continue,
             None => images.add(entries.len(), &subject, groups.first().copied()),
         };
-        let mut entry = Entry::new(record, subject, sight);
+        let mut entry = NamedDownload::new(record, subject, sight);
         if let Some(address) = address.filter(|_| entry.has_name()) {
             (entry.aliases, entry.top_aliases) = aliases(&address, &groups, sight.who);
         }
@@ -180,8 +180,12 @@ pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<Entry> {
 type Pulls<'a> = BTreeSet<(&'a str, u64)>;
 
 /// Those of a layer's images whose pull began last before `unix_ms`.
-fn last_pulled<'a>(mut groups: Vec<&'a Group>, pulls: &Pulls<'a>, unix_ms: u64) -> Vec<&'a Group> {
-    let began = |group: &'a Group| {
+fn last_pulled<'a>(
+    mut groups: Vec<&'a NamedVersion>,
+    pulls: &Pulls<'a>,
+    unix_ms: u64,
+) -> Vec<&'a NamedVersion> {
+    let began = |group: &'a NamedVersion| {
         let name = &*group.exact_name;
         pulls
             .range((name, 0)..=(name, unix_ms))
@@ -202,7 +206,11 @@ fn without_name(subject: &Subject) -> Subject {
 }
 
 /// The other names of a file, and those of its image or model.
-fn aliases(address: &Address, groups: &[&Group], who: Principal) -> (Vec<Text>, Vec<Text>) {
+fn aliases(
+    address: &ParsedUrl,
+    groups: &[&NamedVersion],
+    who: Principal,
+) -> (Vec<Text>, Vec<Text>) {
     let name = address.name();
     let (mut names, mut tops) = (vec![name.clone(), address.group().0], Vec::new());
     for group in groups {
@@ -227,7 +235,7 @@ fn aliases(address: &Address, groups: &[&Group], who: Principal) -> (Vec<Text>, 
         .into()
 }
 
-fn subject(record: &Record, url: &str, group: Option<&Group>) -> Subject {
+fn subject(record: &Record, url: &str, group: Option<&NamedVersion>) -> Subject {
     let is_private = record.request.url.is_private();
     // A request that the node refused has no task.
     let unrouted = || blake3::hash(url.as_bytes()).to_string();
@@ -246,7 +254,7 @@ fn subject(record: &Record, url: &str, group: Option<&Group>) -> Subject {
         files: 0,
         within: None,
     };
-    let Some(address) = Address::of(url, record.task) else {
+    let Some(address) = ParsedUrl::of(url, record.task) else {
         return subject;
     };
     let (row, kind) = address.group();
@@ -264,7 +272,7 @@ fn subject(record: &Record, url: &str, group: Option<&Group>) -> Subject {
 }
 
 /// Makes a download a part of its share. Of several, that is the one whose own parts were `begun` last before it.
-fn name_share(subject: &mut Subject, record: &Record, index: &Index, begun: &Pulls<'_>) {
+fn name_share(subject: &mut Subject, record: &Record, index: &NamesByTask, begun: &Pulls<'_>) {
     let shares = record.task.and_then(|task| index.shares.get(&task));
     let last_start = |name: &&String| {
         let mut own = begun.range((name.as_str(), 0)..=(name.as_str(), record.began_unix_ms));

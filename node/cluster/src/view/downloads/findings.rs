@@ -8,7 +8,7 @@ use dfnode_view::problems::{Finding, ProblemKind};
 use dfnode_view::traffic::Origins;
 use dfnode_view::{Names, Text};
 
-use super::entries::Entry;
+use super::entries::NamedDownload;
 use super::{HostDownloads, by_id};
 use crate::problems::of_stall;
 use crate::view::View;
@@ -33,7 +33,7 @@ impl HostDownloads {
     }
 
     /// The files and the packs.
-    fn single_downloads(&self) -> impl Iterator<Item = &Entry> {
+    fn single_downloads(&self) -> impl Iterator<Item = &NamedDownload> {
         self.all.iter().filter(|it| it.files.is_none())
     }
 
@@ -63,7 +63,7 @@ impl HostDownloads {
 
     /// Whether a later request for the same URL has succeeded. It may have had another task.
     fn was_repeated(&self, failed: &Record) -> bool {
-        self.single_downloads().any(|Entry { record, .. }| {
+        self.single_downloads().any(|NamedDownload { record, .. }| {
             matches!(record.end, Some((_, Outcome::Done)))
                 && record.began_unix_ms > failed.began_unix_ms
                 && record.request.url.for_node() == failed.request.url.for_node()
@@ -96,7 +96,7 @@ impl HostDownloads {
         found.extend(self.slow_folders(since));
         for entries in by_id(self.single_downloads()) {
             let mut has_succeeded = false;
-            for Entry {
+            for NamedDownload {
                 record,
                 subject,
                 is_shown,

@@ -24,7 +24,7 @@ use dfnode_view::downloads::{
 use dfnode_view::traffic::Origins;
 use dfnode_view::{Summary, Text, waves};
 
-use self::entries::Entry;
+use self::entries::NamedDownload;
 pub(super) use self::scope::Scope;
 use super::{View, members};
 use crate::entries::job::bytes_of;
@@ -43,9 +43,9 @@ pub(super) struct HostDownloads {
     host: Text,
     settings: Settings,
     /// All downloads: the running ones, the oldest first, and then the ended ones, the latest first.
-    all: Vec<Entry>,
+    all: Vec<NamedDownload>,
     /// Those in the question's scope, by their ids and in the same order.
-    rows: Vec<Vec<Entry>>,
+    rows: Vec<Vec<NamedDownload>>,
 }
 
 /// What the cache has of a file.
@@ -74,7 +74,9 @@ impl CachedRanges {
 }
 
 /// Gathers the entries of each id that are equally visible.
-fn by_id<E: std::borrow::Borrow<Entry>>(entries: impl IntoIterator<Item = E>) -> Vec<Vec<E>> {
+fn by_id<E: std::borrow::Borrow<NamedDownload>>(
+    entries: impl IntoIterator<Item = E>,
+) -> Vec<Vec<E>> {
     let mut rows = BTreeMap::<_, Vec<_>>::new();
     for entry in entries {
         let key = (entry.borrow().subject.id.clone(), entry.borrow().is_shown);
@@ -123,8 +125,9 @@ impl HostDownloads {
         self.count_running(|_| true)
     }
 
-    fn count_running(&self, counts: impl Fn(&Entry) -> bool) -> u64 {
-        let is_running = |it: &&Entry| it.subject.within.is_none() && it.record.end.is_none();
+    fn count_running(&self, counts: impl Fn(&NamedDownload) -> bool) -> u64 {
+        let is_running =
+            |it: &&NamedDownload| it.subject.within.is_none() && it.record.end.is_none();
         let running = self.all.iter().filter(is_running).filter(|it| counts(it));
         by_id(running).len() as u64
     }
@@ -140,7 +143,7 @@ impl HostDownloads {
         self.rows.iter().filter_map(|entries| {
             let (first, rest) = entries.split_first().filter(|(first, _)| first.is_shown)?;
             let mut run = self.run(first);
-            let is_parallel = |it: &&Entry| it.record.is_range() && it.record.end.is_none();
+            let is_parallel = |it: &&NamedDownload| it.record.is_range() && it.record.end.is_none();
             for other in rest
                 .iter()
                 .filter(|it| first.record.is_range() && is_parallel(it))
@@ -209,7 +212,7 @@ impl HostDownloads {
         )
     }
 
-    fn run(&self, Entry { record, files, .. }: &Entry) -> Run {
+    fn run(&self, NamedDownload { record, files, .. }: &NamedDownload) -> Run {
         let state = match &record.end {
             None => State::Running,
             Some((_, Outcome::Done)) => State::Done,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_api::get::Outcome;
-use dfnode_content::catalogue::Group;
+use dfnode_content::catalogue::NamedVersion;
 use dfnode_node::hooks::Record;
 use dfnode_tracker::TaskId;
 use dfnode_view::Text;
@@ -11,7 +11,7 @@ use dfnode_view::content::Kind;
 use dfnode_view::downloads::Subject;
 
 use super::Visibility;
-use super::entries::{Entry, Files};
+use super::entries::{FileCounts, NamedDownload};
 
 /// A part that has ended this long before the others began belongs to an earlier download.
 const MAX_GAP_MS: u64 = 10_000;
@@ -25,7 +25,7 @@ struct DownloadGroup<'a> {
     /// The positions of its parts among the entries.
     places: Vec<usize>,
     /// The image, if this host has its manifest.
-    image: Option<&'a Group>,
+    image: Option<&'a NamedVersion>,
 }
 
 impl<'a> DownloadGroups<'a> {
@@ -34,7 +34,7 @@ impl<'a> DownloadGroups<'a> {
         &mut self,
         at: usize,
         part: &Subject,
-        image: Option<&'a Group>,
+        image: Option<&'a NamedVersion>,
     ) -> Option<Text> {
         part.part.as_ref()?;
         let name = format!("{} {}", part.is_private, part.name);
@@ -55,7 +55,11 @@ impl<'a> DownloadGroups<'a> {
     }
 
     /// The latest download of each. The `entries` are in the order of [`super::entries::read`].
-    pub(super) fn sum_up(self, entries: &[Entry], sight: &Visibility) -> Vec<Entry> {
+    pub(super) fn sum_up(
+        self,
+        entries: &[NamedDownload],
+        sight: &Visibility,
+    ) -> Vec<NamedDownload> {
         let mut sums = Vec::new();
         for whole in self.0.into_values() {
             let parts = whole.places.iter().map(|at| &entries[*at]);
@@ -69,10 +73,10 @@ impl<'a> DownloadGroups<'a> {
 }
 
 /// The parts of the latest download. A part that was asked for again counts once.
-fn latest(mut parts: Vec<&Entry>) -> Vec<&Entry> {
+fn latest(mut parts: Vec<&NamedDownload>) -> Vec<&NamedDownload> {
     let (mut began, mut seen) = (None::<u64>, BTreeSet::new());
     parts.retain(
-        |Entry {
+        |NamedDownload {
              record, subject, ..
          }| {
             let times = record.end.as_ref().zip(began);
@@ -86,7 +90,11 @@ fn latest(mut parts: Vec<&Entry>) -> Vec<&Entry> {
     parts
 }
 
-fn sum(whole: &DownloadGroup<'_>, parts: &[&Entry], sight: &Visibility) -> Option<Entry> {
+fn sum(
+    whole: &DownloadGroup<'_>,
+    parts: &[&NamedDownload],
+    sight: &Visibility,
+) -> Option<NamedDownload> {
     let records: Vec<_> = parts.iter().map(|it| &it.record).collect();
     let (mut subject, mut record) = (whole.subject.clone(), Record::sum(&records)?);
     // An engine asks for a few layers at a time. It probably has those that the cache has.
@@ -108,7 +116,7 @@ fn sum(whole: &DownloadGroup<'_>, parts: &[&Entry], sight: &Visibility) -> Optio
         counted.map(|it| it.task).collect::<BTreeSet<_>>().len() as u64
     };
     let mut unfinished = records.iter().filter(|it| !is_done(it));
-    let files = Files {
+    let files = FileCounts {
         done: count(&is_done),
         wanted: count(&|_| true) + to_come.len() as u64,
         is_growing: record.end.is_none() && image.is_none(),
@@ -119,9 +127,9 @@ fn sum(whole: &DownloadGroup<'_>, parts: &[&Entry], sight: &Visibility) -> Optio
     };
     (subject.length, subject.files) = (record.length.filter(|_| !files.is_growing), files.wanted);
     let aliases: BTreeSet<_> = parts.iter().flat_map(|it| &it.top_aliases).collect();
-    Some(Entry {
+    Some(NamedDownload {
         aliases: aliases.into_iter().cloned().collect(),
         files: Some(files),
-        ..Entry::new(record, subject, sight)
+        ..NamedDownload::new(record, subject, sight)
     })
 }

@@ -9,7 +9,7 @@ use dfnode_view::Text;
 use dfnode_view::downloads::{MAX_ROWS, Subject};
 
 use super::Visibility;
-use super::entries::Entry;
+use super::entries::NamedDownload;
 use crate::entries::job::bytes_of;
 use crate::view::{View, packed};
 
@@ -29,12 +29,12 @@ pub(in crate::view) enum Scope<'a> {
 pub(super) async fn select(
     view: &View,
     sight: &Visibility,
-    all: &[Entry],
+    all: &[NamedDownload],
     scope: Scope<'_>,
-) -> Vec<Entry> {
+) -> Vec<NamedDownload> {
     let matching: BTreeSet<_> = match scope {
         Scope::Named(search) => {
-            let matches = |it: &&Entry| it.subject.matches(search) || it.has_alias(search);
+            let matches = |it: &&NamedDownload| it.subject.matches(search) || it.has_alias(search);
             // The asker has compared the names that this host must not tell it.
             let wholes = all.iter().filter(|it| it.files.is_some() && it.is_shown);
             let wholes = wholes.filter(|it| !it.has_name() || matches(it));
@@ -42,8 +42,8 @@ pub(super) async fn select(
         }
         Scope::Top | Scope::Within(_) | Scope::One(_) => BTreeSet::new(),
     };
-    let is_pack = |it: &Entry| it.record.request.packed_files.is_some();
-    let is_meant = |it: &&Entry| match (scope, &it.subject.within) {
+    let is_pack = |it: &NamedDownload| it.record.request.packed_files.is_some();
+    let is_meant = |it: &&NamedDownload| match (scope, &it.subject.within) {
         (Scope::Top, within) => within.is_none(),
         (Scope::Named(_), within) => within.as_ref().is_none_or(|it| !matching.contains(it)),
         (Scope::Within(id), within) => within.as_ref() == Some(id),
@@ -67,9 +67,9 @@ pub(super) async fn select(
 async fn packed_files(
     view: &View,
     sight: &Visibility,
-    packs: &[&Entry],
+    packs: &[&NamedDownload],
     scope: Scope<'_>,
-) -> Option<Vec<Entry>> {
+) -> Option<Vec<NamedDownload>> {
     let (mut search, mut only) = (Text::default(), None);
     match scope {
         Scope::Named(text) => search.clone_from(text),
@@ -111,7 +111,7 @@ async fn packed_files(
             length: Some(length),
             ..pack.subject.clone()
         };
-        Entry::new(
+        NamedDownload::new(
             pack.record.of_packed_file(task, name, length),
             subject,
             sight,

@@ -1,4 +1,4 @@
-//! Stores the [claims](Claim) of a tag, branch or folder, which are all that the rule reads about its versions.
+//! Stores the [claims](VersionClaim) of a tag, branch or folder, which are all that the rule reads about its versions.
 //!
 //! Each claim has a *plain* note beside it, without a number, which is all that releases up to b56eb0df read and write.
 //!
@@ -13,7 +13,7 @@ use dfnode_node::notes::{Found, Note, Reach};
 use tokio::time::Instant;
 
 use super::topic::{RENEWAL, RefusalAge, Topic, key_of};
-use crate::catalogue::rule::{self, Claim, JOB_STEP};
+use crate::catalogue::rule::{self, JOB_STEP, VersionClaim};
 use crate::catalogue::{Catalogue, LastVersion};
 
 /// Ends the JSON of a plain note that has a claim beside it, so that its age orders nothing.
@@ -112,19 +112,19 @@ impl KnownVersions {
     }
 
     /// The claims that count: those of jobs and of this host, and `with_members` all others.
-    pub(crate) fn counting(&self, with_members: bool) -> Vec<Claim> {
+    pub(crate) fn counting(&self, with_members: bool) -> Vec<VersionClaim> {
         self.claims(|word| {
             word != ClaimOrigin::Counter && (with_members || word != ClaimOrigin::Member)
         })
     }
 
     /// The claim for a `version` that the source has just named.
-    fn next(&self, version: &str) -> Claim {
-        Claim::after(&self.claims(|_| true), version)
+    fn next(&self, version: &str) -> VersionClaim {
+        VersionClaim::after(&self.claims(|_| true), version)
     }
 
     /// The word of an older release gets the number that its writer would have chosen, as far as the ages tell.
-    fn claims(&self, counts: impl Fn(ClaimOrigin) -> bool) -> Vec<Claim> {
+    fn claims(&self, counts: impl Fn(ClaimOrigin) -> bool) -> Vec<VersionClaim> {
         let mut all = self.0.clone();
         all.retain(|it| counts(it.word));
         all.sort_by_key(|it| Reverse(it.age));
@@ -132,8 +132,8 @@ impl KnownVersions {
         for said in all {
             let number = said
                 .number
-                .unwrap_or_else(|| Claim::after(&claims, &said.version).number);
-            claims.push(Claim {
+                .unwrap_or_else(|| VersionClaim::after(&claims, &said.version).number);
+            claims.push(VersionClaim {
                 version: said.version,
                 number,
                 is_pinned: said.word == ClaimOrigin::Pin,
@@ -143,7 +143,7 @@ impl KnownVersions {
     }
 }
 
-fn text_of(latest_first: &[Claim]) -> String {
+fn text_of(latest_first: &[VersionClaim]) -> String {
     let pairs: Vec<_> = latest_first
         .iter()
         .map(|it| (&it.version, it.number))
@@ -205,7 +205,7 @@ impl<'a> Claims<'a> {
         &self,
         version: &str,
         asked: Instant,
-        reading: impl Future<Output = (KnownVersions, Vec<Claim>, Option<String>)>,
+        reading: impl Future<Output = (KnownVersions, Vec<VersionClaim>, Option<String>)>,
     ) -> Option<(String, String)> {
         let catalogue = Catalogue::of(&self.topic.node);
         let key = key_of((self.topic.url.as_str(), &self.name));

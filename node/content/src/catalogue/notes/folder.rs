@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use dfnode_api::access::task_of;
-use dfnode_api::stale_if_error::Meaning;
+use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::Reach;
@@ -20,7 +20,7 @@ use super::state::Notes;
 use super::topic::{CLOSED, RefusalAge, Topic};
 use super::tree::{Item, Tree, folders_of, names_version};
 use crate::catalogue::Catalogue;
-use crate::catalogue::rule::Choice;
+use crate::catalogue::rule::VersionChooser;
 use crate::{Selection, Target, moved};
 
 /// The limit on the files that `has` compares with the notes. A download notes no longer listing.
@@ -185,10 +185,10 @@ impl<'a> Folder<'a> {
         listings: &[Listing],
         selection: &Selection,
         asks_members: bool,
-    ) -> Option<Meaning> {
+    ) -> Option<StaleResolution> {
         let mut claims = known.counting(!known.has_job());
         claims.retain(|claim| listings.iter().any(|it| it.version == claim.version));
-        let mut choice = Choice::among(&claims);
+        let mut choice = VersionChooser::among(&claims);
         let takes_on_trust = !claims.iter().any(|it| it.is_pinned);
         while let Some(claim) = choice.open() {
             let alike: Vec<_> = listings
@@ -343,7 +343,7 @@ pub(super) async fn recall(
     request: &Fetch,
     selection: &Selection,
     reach: Reach,
-) -> Option<(Page, Meaning)> {
+) -> Option<(Page, StaleResolution)> {
     let folder = Folder::of(notes, request)?;
     let (known, listings) = folder.known(reach).await;
     // Without a job the files may have left the cluster, so it is worth retrying the source first.
@@ -368,13 +368,13 @@ pub(super) async fn recall(
 }
 
 /// What the folder would mean. Its listings may be long, so they are read only if there is a choice.
-pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<Meaning> {
+pub(super) async fn would_mean(notes: &Notes, request: &Fetch) -> Option<StaleResolution> {
     let folder = Folder::of(notes, request)?;
     let known = folder
         .claims()
         .read(RefusalAge::default(), Reach::Here)
         .await;
-    let choice = Choice::among(&known.counting(false));
+    let choice = VersionChooser::among(&known.counting(false));
     if choice.open().is_none() {
         let mut meaning = choice.meaning(folder.name())?;
         meaning.binds_files = folder.exactness(&meaning.version, Reach::Here).await != Some(false);

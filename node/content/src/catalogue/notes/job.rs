@@ -16,8 +16,8 @@ use super::folder;
 use super::repository::{JobListing, KeptPin, PublicFiles, Repository};
 use super::state::Notes;
 use super::tree::Tree;
-use crate::image::Part;
-use crate::resolve::{Contents, File, Source};
+use crate::image::ImagePart;
+use crate::resolve::{File, ResolvedFiles, Source};
 
 const TOO_LONG: &str = "its listing is too long; pin its subfolders";
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
@@ -27,7 +27,7 @@ pub struct ResolvedName {
     source: Source,
     /// The request for its URL, as the node sends it.
     sent: Option<Fetch>,
-    parts: Vec<Part>,
+    parts: Vec<ImagePart>,
     tree: Option<Tree>,
     /// The version of a folder's listing, once that has been noted.
     noted: Option<String>,
@@ -41,8 +41,8 @@ pub struct ResolvedName {
 }
 
 impl ResolvedName {
-    /// Takes the listing out of `contents`. `sent` is what the node makes of [`Contents::request`].
-    pub fn of(contents: &mut Contents, sent: Option<Fetch>) -> Option<Self> {
+    /// Takes the listing out of `contents`. `sent` is what the node makes of [`ResolvedFiles::request`].
+    pub fn of(contents: &mut ResolvedFiles, sent: Option<Fetch>) -> Option<Self> {
         let mut tree = contents.tree.take();
         let mut listing = None;
         if let Some(sent) = &sent

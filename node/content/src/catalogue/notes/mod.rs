@@ -26,6 +26,6 @@ mod state;
 pub(crate) mod topic;
 pub(crate) mod tree;
 
-pub use self::repository::{HubPage, MAX_PAGE_BYTES, NotedFile, Record, Repository, WantedFiles};
+pub use self::repository::{HubPage, MAX_PAGE_BYTES, NoteBody, NotedFile, Repository, WantedFiles};
 pub use self::state::Notes;
 pub use self::tree::{Item, Tree, is_of_nothing};

@@ -20,12 +20,12 @@ mod refusals;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::stale_if_error::Meaning;
+use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{File, HubPath, Question, is_hash};
+use dfnode_source::hubs::{File, FileQuery, HubPath, is_hash};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -45,7 +45,7 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
-pub(super) const AFRESH: Question = Question {
+pub(super) const AFRESH: FileQuery = FileQuery {
     max_age: Duration::ZERO,
     wants_details: false,
 };
@@ -54,7 +54,7 @@ const FULL_NAME: &str = "full name";
 /// What a note says.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Record {
+pub enum NoteBody {
     /// The commit of a branch or tag.
     Commit(String),
     /// A file of a commit.
@@ -84,7 +84,7 @@ pub struct NotedFile {
     pub file: Option<File>,
     /// Whether a current job has brought it into the cluster.
     pub(super) is_held: bool,
-    pub(super) meaning: Option<Meaning>,
+    pub(super) meaning: Option<StaleResolution>,
 }
 
 /// A place at a hub, with the notes of its repository.
@@ -205,13 +205,13 @@ impl Repository {
     /// Notes that `commit` lacks the file at the place.
     #[dfnode_base::compiled_once]
     pub async fn write_absent(&self, commit: &str) {
-        let texts = vec![text(self.file_name(commit), &Record::Absent)];
+        let texts = vec![text(self.file_name(commit), &NoteBody::Absent)];
         self.write(texts, Some(commit)).await;
     }
 
-    /// Notes the [`Record::Page`] or [`Record::Absent`] of a path and query, which may name the revision's `commit`.
+    /// Notes the [`NoteBody::Page`] or [`NoteBody::Absent`] of a path and query, which may name the revision's `commit`.
     #[dfnode_base::compiled_once]
-    pub async fn write_page(&self, target: &str, record: &Record, commit: Option<&str>) {
+    pub async fn write_page(&self, target: &str, record: &NoteBody, commit: Option<&str>) {
         self.write(vec![text(format!("page {target}"), record)], commit)
             .await;
     }
@@ -244,7 +244,7 @@ impl Repository {
 
     pub(super) async fn write_full_name(&self, name: String) {
         self.write(
-            vec![text(FULL_NAME.to_owned(), &Record::FullName(name))],
+            vec![text(FULL_NAME.to_owned(), &NoteBody::FullName(name))],
             None,
         )
         .await;
@@ -259,11 +259,11 @@ impl Repository {
 
     pub(super) async fn full_name_for_job(&self, name: String) -> Option<Vec<JobNote>> {
         self.topic
-            .for_job(vec![text(FULL_NAME.to_owned(), &Record::FullName(name))])
+            .for_job(vec![text(FULL_NAME.to_owned(), &NoteBody::FullName(name))])
             .await
     }
 
-    async fn record(&self, note: Option<Note>, closure: RefusalAge) -> Option<Record> {
+    async fn record(&self, note: Option<Note>, closure: RefusalAge) -> Option<NoteBody> {
         let note = note.filter(|note| closure.spares(note))?;
         serde_json::from_str(&self.topic.whole(&note, 2 * MAX_PAGE_BYTES).await?).ok()
     }
@@ -341,7 +341,7 @@ impl Repository {
         wanted: WantedFiles<'_>,
         closure: AnonymousRefusals,
         reach: Reach,
-    ) -> Option<(String, Option<Meaning>)> {
+    ) -> Option<(String, Option<StaleResolution>)> {
         if !self.is_branch() {
             return Some((self.place.revision.clone(), None));
         }
@@ -355,7 +355,7 @@ impl Repository {
     }
 
     /// What the branch would mean during an outage. This serves nothing, so only the keepers are asked for notes.
-    pub(super) async fn would_mean(&self, wanted: WantedFiles<'_>) -> Option<Meaning> {
+    pub(super) async fn would_mean(&self, wanted: WantedFiles<'_>) -> Option<StaleResolution> {
         let closure = self.closures(Reach::Here).await;
         self.commit(wanted, closure, Reach::Keepers).await?.1
     }
@@ -401,8 +401,8 @@ impl Repository {
         let note = answer_in(&found);
         let is_later = note.as_ref().is_some_and(|it| of_file.files.spares(it));
         let noted = match self.record(note, closure.names).await {
-            Some(Record::File(file)) if is_later => Some(Some(file)),
-            Some(Record::Absent) => Some(None),
+            Some(NoteBody::File(file)) if is_later => Some(Some(file)),
+            Some(NoteBody::Absent) => Some(None),
             Some(_) | None => None,
         };
         let reach = if noted.is_some() { Reach::Here } else { reach };
@@ -437,7 +437,7 @@ impl Repository {
     pub async fn recall_tree(
         &self,
         wanted: WantedFiles<'_>,
-    ) -> Option<(String, Tree, Option<Meaning>)> {
+    ) -> Option<(String, Tree, Option<StaleResolution>)> {
         let closure = self.closures(Reach::Wide).await;
         let (commit, meaning) = self.commit(wanted, closure, Reach::Wide).await?;
         let (tree, folder) = self.any_listing(&commit, closure, Reach::Wide).await?;
@@ -446,7 +446,7 @@ impl Repository {
 
     /// What was noted for a path and query.
     #[dfnode_base::compiled_once]
-    pub async fn recall_page(&self, target: &str) -> Option<Record> {
+    pub async fn recall_page(&self, target: &str) -> Option<NoteBody> {
         let name = format!("page {target}");
         let (note, closure) = tokio::join!(
             self.topic.current(&name, Reach::Wide),
@@ -459,7 +459,7 @@ impl Repository {
     #[dfnode_base::compiled_once]
     pub async fn recall_owner(&self, reach: Reach) -> Option<HubPath> {
         let note = self.topic.current(FULL_NAME, reach).await?;
-        let Ok(Record::FullName(name)) = serde_json::from_str(&note.text) else {
+        let Ok(NoteBody::FullName(name)) = serde_json::from_str(&note.text) else {
             return None;
         };
         self.place.in_repository(&name)
@@ -479,7 +479,7 @@ mod tests {
             r#"{"page":{"json":"[]","link":null}}"#,
             r#"{"full-name":"o/r"}"#,
         ] {
-            let record: Record = serde_json::from_str(stored).unwrap();
+            let record: NoteBody = serde_json::from_str(stored).unwrap();
             assert_eq!(text(String::new(), &record).1, stored);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_api::stale_if_error::Meaning;
+use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{Hub, HubPath};
@@ -39,7 +39,7 @@ impl Notes {
 
     /// What `target` would mean to a download without filters, if its source were down.
     #[dfnode_base::compiled_once]
-    pub async fn would_mean(self: &Arc<Self>, target: &Target) -> Option<Meaning> {
+    pub async fn would_mean(self: &Arc<Self>, target: &Target) -> Option<StaleResolution> {
         if let Target::Image(name) = target {
             return Box::pin(tag::would_mean(&self.node, name)).await;
         }
@@ -76,7 +76,7 @@ impl Notes {
         self: &Arc<Self>,
         request: &Fetch,
         selection: &Selection,
-    ) -> Option<(Page, Meaning)> {
+    ) -> Option<(Page, StaleResolution)> {
         let target = Target::of_url(&request.url, false);
         let Some(place) = target.place() else {
             return Box::pin(folder::recall(self, request, selection, Reach::Wide)).await;

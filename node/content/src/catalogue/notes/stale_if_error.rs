@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
-use dfnode_api::stale_if_error::{Answer, Attempt, DescribedBy, Filters, Meaning, StaleIfError};
-use dfnode_http::{OutageReason, Wait};
+use dfnode_api::stale_if_error::{
+    Answer, Attempt, DescribedBy, FileFilters, StaleIfError, StaleResolution,
+};
+use dfnode_http::{OutageReason, OutageTimeout};
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
-use dfnode_source::hubs::{File, HubPath, Question};
+use dfnode_source::hubs::{File, FileQuery, HubPath};
 use dfnode_source::{Page, ReadRequest, Redacted};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
@@ -28,9 +30,9 @@ const FOLDER_RETRIES: usize = 2;
 /// A job's listing also answers if the source asks for a longer pause than this.
 const MAX_FOLDER_PAUSE: Duration = Duration::from_secs(15);
 /// How long `get` waits for a hub that is alive before a job's notes answer.
-const HUB_WAIT: Wait = Wait {
+const HUB_WAIT: OutageTimeout = OutageTimeout {
     limit: super::state::LIVE_HUB_TIMEOUT,
-    ..Wait::PATIENT
+    ..OutageTimeout::PATIENT
 };
 
 /// Which notes may answer.
@@ -93,7 +95,7 @@ impl Notes {
         self.node.routes().report_refusals_to(notes);
     }
 
-    pub(super) async fn outage_reason(&self, request: &Fetch, wait: Wait) -> OutageReason {
+    pub(super) async fn outage_reason(&self, request: &Fetch, wait: OutageTimeout) -> OutageReason {
         let source = self.node.sources().source();
         Box::pin(source.outage_reason(&probe(request), wait)).await
     }
@@ -135,7 +137,7 @@ impl Notes {
         }
         let read = probe(&folder);
         let listing = self.node.sources().source().list(&read, None);
-        let answer = timeout(Wait::PATIENT.silence, listing).await;
+        let answer = timeout(OutageTimeout::PATIENT.silence, listing).await;
         answer.ok().is_none_or(|it| is_down(&it))
     }
 
@@ -160,7 +162,7 @@ impl Notes {
         self: &Arc<Self>,
         request: &Fetch,
         place: &HubPath,
-        question: Question,
+        question: FileQuery,
     ) -> Result<Result<File, SourceFailure>, NotedFile> {
         Box::pin(self.ask_file(
             request,
@@ -186,9 +188,9 @@ impl Notes {
         self: &Arc<Self>,
         request: &Fetch,
         place: &HubPath,
-        question: Question,
+        question: FileQuery,
         allowed: UsableNotes,
-        wait: Wait,
+        wait: OutageTimeout,
     ) -> Result<Result<File, SourceFailure>, NotedFile> {
         let (asked, asking) = (Instant::now(), self.authorize(request, place, question));
         let Some(repository) = self.repository(request, place) else {
@@ -320,7 +322,7 @@ impl Notes {
         let answered = select! {
             biased;
             answer = &mut asking => Ok(answer),
-            outage_reason = self.outage_reason(request, Wait::PATIENT) => Err(outage_reason),
+            outage_reason = self.outage_reason(request, OutageTimeout::PATIENT) => Err(outage_reason),
         };
         let is_lasting = match &answered {
             Ok(Err(SourceFailure::Busy { retry_after_ms, .. }))
@@ -400,7 +402,7 @@ impl StaleIfError for Notes {
         self: Arc<Self>,
         attempt: Attempt<'a>,
         place: &'a HubPath,
-        question: Question,
+        question: FileQuery,
     ) -> Answer<'a, (File, DescribedBy)> {
         Box::pin(async move {
             match self
@@ -440,8 +442,8 @@ impl StaleIfError for Notes {
     fn recall<'a>(
         self: Arc<Self>,
         request: &'a Fetch,
-        filters: &'a Filters,
-    ) -> Answer<'a, (Page, Meaning)> {
+        filters: &'a FileFilters,
+    ) -> Answer<'a, (Page, StaleResolution)> {
         Box::pin(async move {
             let selection = Selection::of(filters).ok_or(SourceFailure::NotFound)?;
             let recalled = self.recall_selected(request, &selection).await;
@@ -472,7 +474,7 @@ impl StaleIfError for Notes {
             );
             self.spawn(Box::pin(async move {
                 let renewing = repository.renew_access(&caller, None);
-                let _ = timeout(Wait::PATIENT.silence, renewing).await;
+                let _ = timeout(OutageTimeout::PATIENT.silence, renewing).await;
                 drop(permit);
             }));
             Ok(true)

@@ -5,12 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::{OutageReason, Wait};
+use dfnode_http::{OutageReason, OutageTimeout};
 use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
 use dfnode_node::hooks::{Incident, Incidents};
 use dfnode_node::notes::Note;
-use dfnode_source::hubs::{Extension, Grant, HubPath, Question};
+use dfnode_source::hubs::{ExtendedGrant, FileQuery, Grant, HubPath};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -53,7 +53,7 @@ tokio::task_local! {
 
 /// What a hub has lately done with a revision's files for a caller without a login.
 #[derive(Clone, Copy)]
-pub(super) enum Publicity {
+pub(super) enum AnonymousAccess {
     /// It has refused one, or failed. It is not asked for further ones.
     Withheld,
     /// It has given one, which says nothing about the others.
@@ -75,7 +75,7 @@ pub(super) struct TokenProgress {
 /// Reads and writes the notes for a daemon's own callers, or for one listener of its proxy.
 pub struct Notes {
     pub(super) node: Handle,
-    pub(super) public: ExpiringMap<Key, Publicity>,
+    pub(super) public: ExpiringMap<Key, AnonymousAccess>,
     pub(super) turns: KeyedLocks<Key>,
     /// What each note was last written for.
     pub(super) written: ExpiringMap<Key, Key>,
@@ -165,13 +165,13 @@ impl Notes {
     }
 
     /// How long a hub gets when one of its own clients waits.
-    pub fn wait_of_clients() -> Wait {
-        Wait::PATIENT.before(CLIENT_TIMEOUT)
+    pub fn wait_of_clients() -> OutageTimeout {
+        OutageTimeout::PATIENT.before(CLIENT_TIMEOUT)
     }
 
     /// The same for a description or a listing, on which those clients have no timeout.
-    pub fn wait_for_listings() -> Wait {
-        Wait {
+    pub fn wait_for_listings() -> OutageTimeout {
+        OutageTimeout {
             limit: LIVE_HUB_TIMEOUT,
             ..Self::wait_of_clients()
         }
@@ -236,12 +236,12 @@ impl Notes {
         } else {
             LATELY
         };
-        let question = Question {
+        let question = FileQuery {
             max_age,
             wants_details,
         };
         let source = self.node.sources().source();
-        let asking = source.authorize(&read, file, question, Extension::Never);
+        let asking = source.authorize(&read, file, question, ExtendedGrant::Never);
         NOTES_DENIALS.scope((), asking).await
     }
 

@@ -65,7 +65,7 @@ impl Tree {
         if page.next.is_some() {
             return None;
         }
-        let mut pages = Pages::default();
+        let mut pages = PageCollector::default();
         pages.add("", page, |_, _| false);
         pages.finish()
     }
@@ -164,12 +164,12 @@ pub(super) fn folders_of(path: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Collects the pages of a listing.
 #[derive(Debug, Default)]
-pub(crate) struct Pages {
+pub(crate) struct PageCollector {
     items: Vec<Item>,
     bytes: usize,
 }
 
-impl Pages {
+impl PageCollector {
     /// Adds a page of the folder at `parent`. `is_taken` says which files are downloaded, and which folders listed.
     pub(crate) fn add(&mut self, parent: &str, page: &Page, is_taken: impl Fn(&str, &Url) -> bool) {
         for entry in &page.entries {
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn an_unlisted_folder_is_not_taken_for_empty() {
-        let mut pages = Pages::default();
+        let mut pages = PageCollector::default();
         pages.add("", &page(&["z", "old/", "new/"]), |path, _| path != "old/");
         pages.add("new/", &page(&["a"]), |_, _| true);
         let tree = pages.finish().unwrap();
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn a_long_listing_is_dropped_whole() {
-        let mut pages = Pages::default();
+        let mut pages = PageCollector::default();
         pages.add("", &page(&["a", &"b".repeat(MAX_TREE_BYTES)]), |_, _| true);
         assert_eq!(pages.finish(), None);
     }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Availability, Choice, Claim, JOB_STEP, lacking_of_usual, remembered};
+use super::{Availability, JOB_STEP, VersionChooser, VersionClaim, lacking_of_usual, remembered};
 
 const HOSTS: usize = 3;
 const STEPS: usize = 50;
@@ -29,13 +29,13 @@ impl Dice {
 
 #[derive(Clone)]
 struct Pin {
-    claim: Claim,
+    claim: VersionClaim,
     step: usize,
 }
 
 #[derive(Default)]
 struct Host {
-    seen: Vec<Claim>,
+    seen: Vec<VersionClaim>,
     /// The pins that it knows, by their files.
     pins: BTreeMap<usize, Pin>,
     cache: BTreeMap<String, usize>,
@@ -49,7 +49,7 @@ struct World {
     hosts: [Host; HOSTS],
     pins: BTreeMap<usize, Pin>,
     /// The claim of the last job, which outlasts it.
-    last_job: Option<Claim>,
+    last_job: Option<VersionClaim>,
     /// The source's version at each step.
     source: Vec<String>,
 }
@@ -62,7 +62,7 @@ impl World {
         self.hosts.iter().filter(|it| !it.is_cut_off).collect()
     }
 
-    fn claims(&self, host: usize) -> Vec<Claim> {
+    fn claims(&self, host: usize) -> Vec<VersionClaim> {
         let pins = self.hosts[host].pins.values().map(|it| it.claim.clone());
         pins.chain(self.hosts[host].seen.clone()).collect()
     }
@@ -80,8 +80,8 @@ impl World {
         files
     }
 
-    fn answer(&self, host: usize, claims: &[Claim], wanted: usize) -> Option<String> {
-        let mut choice = Choice::among(claims);
+    fn answer(&self, host: usize, claims: &[VersionClaim], wanted: usize) -> Option<String> {
+        let mut choice = VersionChooser::among(claims);
         while let Some(claim) = choice.open() {
             let lacking = wanted & !self.available(host, &claim.version);
             choice.tell(Some(lacking.count_ones() as usize));
@@ -89,7 +89,7 @@ impl World {
         Some(choice.meaning(String::new())?.version)
     }
 
-    fn ask_source(&self, host: usize) -> Claim {
+    fn ask_source(&self, host: usize) -> VersionClaim {
         let mut known = self.claims(host);
         for other in self.reachable(host) {
             known.extend(other.seen.first().cloned());
@@ -97,7 +97,7 @@ impl World {
         if !self.hosts[host].is_cut_off {
             known.extend(self.last_job.clone());
         }
-        Claim::after(&known, self.source.last().unwrap())
+        VersionClaim::after(&known, self.source.last().unwrap())
     }
 
     fn load(&mut self, host: usize, files: usize) {
@@ -228,14 +228,15 @@ fn many_looks_push_out_no_whole_version() {
 
 #[test]
 fn a_blocked_version_counts_only_if_all_are_blocked() {
-    let claims = [("a", 1), ("b", 2), ("c", 3)].map(|(version, number)| Claim {
+    let claims = [("a", 1), ("b", 2), ("c", 3)].map(|(version, number)| VersionClaim {
         version: version.to_owned(),
         number,
         is_pinned: version == "b",
     });
     // Even a blocked pin rules out what came before it.
     for (blocked, meant) in [("b", "c"), ("c", "b"), ("bc", "c")] {
-        let mut choice = Choice::among(&claims).without(|version| blocked.contains(version));
+        let mut choice =
+            VersionChooser::among(&claims).without(|version| blocked.contains(version));
         while choice.open().is_some() {
             choice.tell(Some(0));
         }

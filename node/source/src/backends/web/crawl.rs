@@ -12,11 +12,11 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use url::Url;
 
 use super::folder::{Folder, names_of, shows_more};
-use super::html::{Link, MAX_TEXTS, Role};
+use super::html::{Link, LinkRole, MAX_TEXTS};
 use super::index_page::{IndexPage, has_type};
-use super::probe::{self, Kind};
+use super::probe::{self, LinkTarget};
 use crate::file_names::{extension, is_page, is_same_path};
-use crate::listing::{Budget, Entry};
+use crate::listing::{Entry, PageBudget};
 use crate::redact::host_of;
 use crate::request::requester::Requester;
 use crate::response::failure::final_;
@@ -33,18 +33,18 @@ const MAX_OPTIONAL: usize = 256;
 
 /// What the links with one extension have led to.
 #[derive(Default)]
-struct Samples {
+struct KindsByExtension {
     files: usize,
     broken: usize,
     has_others: bool,
 }
 
-impl Samples {
-    const fn count(&mut self, kind: &Kind) {
+impl KindsByExtension {
+    const fn count(&mut self, kind: &LinkTarget) {
         match kind {
-            Kind::File => self.files += 1,
-            Kind::Unreadable => self.broken += 1,
-            Kind::Page(_) | Kind::Folder(_) => self.has_others = true,
+            LinkTarget::File => self.files += 1,
+            LinkTarget::Unreadable => self.broken += 1,
+            LinkTarget::Page(_) | LinkTarget::Folder(_) => self.has_others = true,
         }
     }
 
@@ -64,13 +64,13 @@ struct Crawl {
     /// The paths that have turned out to be folders.
     slashless: BTreeSet<String>,
     /// By extension.
-    samples: BTreeMap<String, Samples>,
+    samples: BTreeMap<String, KindsByExtension>,
     /// The further pages to read, each with the query that its link has.
     further: VecDeque<(Url, String)>,
     seen_pages: BTreeSet<Url>,
     /// The hashes of the entries of each page.
     seen_contents: BTreeSet<[u8; 32]>,
-    budget: Budget,
+    budget: PageBudget,
 }
 
 /// The entries of the requester's folder, which lies `depth` levels below the top of the download.
@@ -98,7 +98,9 @@ pub(super) async fn entries(
     } else {
         probe::index_file(requester, &folder, &first).await?
     };
-    let anchors = page.links().filter(|(link, _)| link.role != Role::Embedded);
+    let anchors = page
+        .links()
+        .filter(|(link, _)| link.role != LinkRole::Embedded);
     // An error page may have the site's menu, but links to no data elsewhere.
     let has_entries = anchors
         .filter_map(|(_, url)| folder.entry(&url))
@@ -119,7 +121,7 @@ pub(super) async fn entries(
         further: VecDeque::new(),
         seen_pages: BTreeSet::new(),
         seen_contents: BTreeSet::new(),
-        budget: Budget::default(),
+        budget: PageBudget::default(),
     };
     crawl.take(&page, file.is_some())?;
     while !crawl.further.is_empty() || !crawl.unsure.is_empty() {
@@ -240,7 +242,7 @@ impl Crawl {
             let url = respelled.unwrap_or(url);
             let is_relative = !link.target.starts_with('/') && !link.target.contains("://");
             // The icons of a listing are the server's.
-            if link.role == Role::Embedded && !is_file && (page.is_listing || !is_relative) {
+            if link.role == LinkRole::Embedded && !is_file && (page.is_listing || !is_relative) {
                 continue;
             }
             // A script in the folder may have further pages too.
@@ -248,14 +250,14 @@ impl Crawl {
                 && is_same_path(&url, &page.url)
                 && self.folder.entry(&url).is_some_and(|it| !it.is_outside());
             if self.folder.is_at(&url) || is_same_script {
-                let is_more = link.role == Role::Next
-                    || link.role == Role::Anchor && shows_more(&page.url, &url);
+                let is_more = link.role == LinkRole::Next
+                    || link.role == LinkRole::Anchor && shows_more(&page.url, &url);
                 if is_more {
                     self.budget.spend(url.as_str().len())?;
                     // Hash the link's parameters, such as `?dir=a/1`, because pages without files differ only in those.
                     // Numbers are left out, since they may only count up.
                     for (name, value) in url.query_pairs() {
-                        if link.role == Role::Anchor && value.parse::<u64>().is_err() {
+                        if link.role == LinkRole::Anchor && value.parse::<u64>().is_err() {
                             content.update(name.as_bytes()).update(value.as_bytes());
                         }
                     }
@@ -267,12 +269,12 @@ impl Crawl {
                 let is_listed = page.is_standard
                     && !is_file
                     && is_relative
-                    && link.role == Role::Anchor
+                    && link.role == LinkRole::Anchor
                     && (!is_page(&entry.path)
                         || entry
                             .path
                             .starts_with(link.label.trim_end_matches(['.', '>', '@'])));
-                let is_part = link.role == Role::Embedded && extension(&entry.path).is_some();
+                let is_part = link.role == LinkRole::Embedded && extension(&entry.path).is_some();
                 let is_sure = is_listed || is_part && !is_page(&entry.path);
                 let is_optional = is_respelled || is_part && probe::is_decoration(&entry);
                 if !is_optional {
@@ -283,7 +285,7 @@ impl Crawl {
                     self.optional.insert(entry.path.clone());
                 }
                 self.add(entry, is_sure, is_part)?;
-            } else if link.role == Role::Next && !is_file {
+            } else if link.role == LinkRole::Next && !is_file {
                 return Err(final_(
                     "the listing goes on outside its folder; name the files in a list, with -i",
                 ));
@@ -392,7 +394,9 @@ impl Crawl {
                 .found
                 .get(&entry.path)
                 .is_some_and(|it| it.contains(&entry));
-            if is_wanted && (!samples.is_some_and(Samples::are_enough) || is_page(&entry.path)) {
+            if is_wanted
+                && (!samples.is_some_and(KindsByExtension::are_enough) || is_page(&entry.path))
+            {
                 batch.push(entry);
             }
         }
@@ -406,9 +410,9 @@ impl Crawl {
                 self.samples.entry(end.to_owned()).or_default().count(&kind);
             }
             match kind {
-                Kind::File | Kind::Unreadable => {}
-                Kind::Page(page) => self.take(&page, true)?,
-                Kind::Folder(url) => {
+                LinkTarget::File | LinkTarget::Unreadable => {}
+                LinkTarget::Page(page) => self.take(&page, true)?,
+                LinkTarget::Folder(url) => {
                     self.found.remove(&entry.path);
                     self.add(Entry::new(&format!("{}/", entry.path), url), true, false)?;
                     self.slashless.insert(entry.path);

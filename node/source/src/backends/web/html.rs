@@ -57,7 +57,7 @@ fn escape_ampersands(page: &[u8]) -> Vec<u8> {
 
 /// What a page does with a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum LinkRole {
     /// The reader can follow it.
     Anchor,
     /// It leads to the next page.
@@ -71,12 +71,12 @@ pub(crate) struct Link {
     pub(crate) target: String,
     /// The text that the reader sees.
     pub(super) label: String,
-    pub(super) role: Role,
+    pub(super) role: LinkRole,
 }
 
 /// What matters of a page.
 #[derive(Debug, Default)]
-pub(crate) struct Outline {
+pub(crate) struct PageSummary {
     pub(crate) links: Vec<Link>,
     /// The URL to which the links are relative, if the page names one.
     pub(super) base: Option<String>,
@@ -91,7 +91,7 @@ pub(crate) struct Outline {
     pub(super) is_garbled: bool,
 }
 
-impl Outline {
+impl PageSummary {
     pub(super) fn of_html(page: &[u8]) -> Self {
         let page = escape_ampersands(page);
         let mut reader = Reader::default();
@@ -114,7 +114,7 @@ impl Outline {
         reader.outline
     }
 
-    pub(super) fn add(&mut self, target: &str, role: Role) {
+    pub(super) fn add(&mut self, target: &str, role: LinkRole) {
         if self.links.len() <= MAX_LINKS {
             self.links.push(Link {
                 target: target.to_owned(),
@@ -128,7 +128,7 @@ impl Outline {
         for found in IN_STYLE.captures_iter(style) {
             let (_, [target]) = found.extract();
             if !target.is_empty() {
-                self.add(target, Role::Embedded);
+                self.add(target, LinkRole::Embedded);
             }
         }
     }
@@ -136,7 +136,7 @@ impl Outline {
 
 #[derive(Default)]
 struct Reader {
-    outline: Outline,
+    outline: PageSummary,
     /// The last start tag, until any tag ends.
     tag: Vec<u8>,
     /// Its values of [`ATTRIBUTES`].
@@ -233,22 +233,22 @@ impl Reader {
         let outline = &mut self.outline;
         match (&self.tag[..], href) {
             (b"base", Some(href)) => _ = outline.base.get_or_insert_with(|| href.to_owned()),
-            (b"a" | b"link", Some(href)) if has(rel, "next") => outline.add(href, Role::Next),
+            (b"a" | b"link", Some(href)) if has(rel, "next") => outline.add(href, LinkRole::Next),
             (b"a" | b"area", Some(href)) => {
                 self.anchor = Some(outline.links.len());
                 self.name.clear();
                 if href.len() <= MAX_NAME_BYTES {
                     self.name = text(&of_segment(href)).to_lowercase();
                 }
-                outline.add(href, Role::Anchor);
+                outline.add(href, LinkRole::Anchor);
             }
-            (b"link", Some(href)) => outline.add(href, Role::Embedded),
+            (b"link", Some(href)) => outline.add(href, LinkRole::Embedded),
             (b"input", _) => outline.asks_for_password |= has(kind, "password"),
             (b"script" | b"form", _) => outline.is_active = true,
             (b"meta", _) if has(header, "refresh") => {
                 if let Some((_, target)) = content.and_then(|it| it.split_once('=')) {
                     outline.is_active = true;
-                    outline.add(target.trim_matches([' ', '"', '\'']), Role::Anchor);
+                    outline.add(target.trim_matches([' ', '"', '\'']), LinkRole::Anchor);
                 }
             }
             _ => {}
@@ -264,7 +264,7 @@ impl Reader {
             background,
         ];
         for target in parts.into_iter().chain(choices).flatten() {
-            outline.add(target, Role::Embedded);
+            outline.add(target, LinkRole::Embedded);
         }
         if let Some(style) = style {
             outline.add_style(style);
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn unescaped_names_hide_nothing() {
         let page = br#"<a href="%3Ctitle%3E"><title></a><a href="a&copy.txt">a</a>"#;
-        let outline = Outline::of_html(page);
+        let outline = PageSummary::of_html(page);
         let targets: Vec<_> = outline.links.iter().map(|it| &it.target).collect();
         assert_eq!(targets, ["%3Ctitle%3E", "a&copy.txt"]);
     }
@@ -290,7 +290,7 @@ mod tests {
             <A title="> href=no" HREF='a&#47;&eacute;&amp;amp;' href=no><b>A</b></a><noscript><a href=b/></noscript>
             <style>/* url(no) */ @import "c"; p { x: url( d ) }</style><img srcset="e 1x,f 2x">
             <meta http-equiv=Refresh content="0; URL='g'">"#;
-        let outline = Outline::of_html(page);
+        let outline = PageSummary::of_html(page);
         let targets: Vec<_> = outline.links.iter().map(|it| &it.target).collect();
         assert_eq!(targets, ["a/é&amp;", "b/", "c", "d", "e", "f", "g"]);
         assert_eq!(outline.links[0].label, "A");

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use url::Url;
 
 use super::folder::{Folder, names_of};
-use super::html::{Link, MAX_LINKS, Outline, Role};
+use super::html::{Link, LinkRole, MAX_LINKS, PageSummary};
 use crate::backends::url_parts::encode;
 use crate::backends::xml;
 use crate::file_names::{self, extension, is_page};
@@ -40,7 +40,7 @@ pub(crate) struct IndexPage {
     pub(super) url: Url,
     /// The URL to which its links are relative.
     base: Url,
-    pub(crate) outline: Outline,
+    pub(crate) outline: PageSummary,
     /// Whether it says that it is a listing.
     pub(super) is_listing: bool,
     /// Whether it is a listing of one of the [`SERVERS`].
@@ -52,16 +52,16 @@ pub(crate) struct IndexPage {
 impl IndexPage {
     pub(crate) fn parse(url: Url, headers: &HeaderMap, body: &[u8]) -> Result<Self, SourceFailure> {
         let names = names_in(body);
-        let mut outline = Outline::default();
+        let mut outline = PageSummary::default();
         if let Some(names) = &names {
             for (name, is_folder) in names {
                 let link = encode(name).replace("%25", "%") + if *is_folder { "/" } else { "" };
-                outline.add(&link, Role::Anchor);
+                outline.add(&link, LinkRole::Anchor);
             }
         } else if has_type(headers, "text/css") {
             outline.add_style(&file_names::text(body));
         } else {
-            outline = Outline::of_html(body);
+            outline = PageSummary::of_html(body);
         }
         let values = headers
             .get_all(LINK)
@@ -71,7 +71,7 @@ impl IndexPage {
             if let Some((target, rest)) = link.split_once('>')
                 && rest.replace('"', "").contains("rel=next")
             {
-                outline.add(target, Role::Next);
+                outline.add(target, LinkRole::Next);
             }
         }
         if outline.links.len() > MAX_LINKS {

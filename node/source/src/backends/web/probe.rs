@@ -22,7 +22,7 @@ const INDEX_FILES: [&str; 2] = ["index.html", "index.htm"];
 /// The pauses before a link that has failed is tried again.
 const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
 
-pub(super) enum Kind {
+pub(super) enum LinkTarget {
     File,
     /// A file with links.
     Page(Box<IndexPage>),
@@ -69,7 +69,7 @@ pub(super) async fn is_absent(requester: &Requester<'_>, url: &Url) -> bool {
 pub(super) async fn kind_of(
     requester: &Requester<'_>,
     entry: &Entry,
-) -> Result<Kind, SourceFailure> {
+) -> Result<LinkTarget, SourceFailure> {
     let mut pauses = RETRY_PAUSES.into_iter();
     loop {
         match (ask(requester, entry).await, pauses.next()) {
@@ -80,9 +80,9 @@ pub(super) async fn kind_of(
             (Err(SourceFailure::Transient { .. } | SourceFailure::Final { .. }), _)
                 if !is_named_like_data(entry) =>
             {
-                return Ok(Kind::Folder(with_slash(&entry.url)));
+                return Ok(LinkTarget::Folder(with_slash(&entry.url)));
             }
-            (Err(_), _) => return Ok(Kind::Unreadable),
+            (Err(_), _) => return Ok(LinkTarget::Unreadable),
         }
     }
 }
@@ -102,7 +102,7 @@ fn is_moved_to_folder(answer: &FinalResponse) -> bool {
     })
 }
 
-async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFailure> {
+async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<LinkTarget, SourceFailure> {
     let (url, none, is_named_page) = (&entry.url, HeaderMap::new(), is_page(&entry.path));
     let has_links = |answer: &FinalResponse| {
         let headers = answer.response.headers();
@@ -115,7 +115,7 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
         && !has_links(&answer)
         && !is_moved_to_folder(&answer)
     {
-        return Ok(Kind::File);
+        return Ok(LinkTarget::File);
     }
     let answer = requester.ask(Method::GET, url.clone(), &none).await?;
     let slashed = with_slash(url);
@@ -129,14 +129,14 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
         && let Ok(direct) = requester.send(Method::GET, slashed.clone(), &none).await
         && direct.redirect.is_none()
     {
-        return Ok(Kind::Folder(slashed));
+        return Ok(LinkTarget::Folder(slashed));
     }
     let answer = requester.accept(&Method::GET, answer)?;
     if answer.redirect.is_some() && !is_astray {
-        return Ok(Kind::Folder(slashed));
+        return Ok(LinkTarget::Folder(slashed));
     }
     if !has_links(&answer) {
-        return Ok(Kind::File);
+        return Ok(LinkTarget::File);
     }
     let found = requester.document(answer, url).await?;
     let page = IndexPage::parse(found.url, &found.headers, &found.body)?;
@@ -146,7 +146,7 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
         let here = Folder::new(requester.url(), requester.url(), 0);
         let is_above = url.path().starts_with(page.url.path());
         if here.entry(&page.url).is_some() || page.shows_files() && !is_above {
-            return Ok(Kind::Folder(page.url));
+            return Ok(LinkTarget::Folder(page.url));
         }
     }
     let folder = Folder::new(&slashed, &slashed, 0);
@@ -160,9 +160,9 @@ async fn ask(requester: &Requester<'_>, entry: &Entry) -> Result<Kind, SourceFai
         };
     }
     Ok(if is_folder {
-        Kind::Folder(slashed)
+        LinkTarget::Folder(slashed)
     } else {
-        Kind::Page(Box::new(page))
+        LinkTarget::Page(Box::new(page))
     })
 }
 

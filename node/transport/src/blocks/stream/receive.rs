@@ -5,7 +5,7 @@ use quinn::RecvStream;
 use tokio::task::JoinSet;
 
 use super::{CODE_GIVEN_UP, CODE_UNKNOWN_KIND, CODE_UNWANTED};
-use crate::arrival::Arrivals;
+use crate::arrival::EventSender;
 use crate::blocks::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use crate::blocks::header::{BlockHeader, HEADER_BYTES};
 use crate::blocks::receiving::{STREAM_TIMEOUT, receive};
@@ -17,7 +17,7 @@ use crate::link::Link;
 const READ_BATCH: usize = 32;
 
 /// Receives the peer's blocks until the connection ends, then waits for the remaining stream tasks.
-pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> {
+pub(crate) async fn accept(link: Link, arrivals: EventSender) -> Result<(), Close> {
     let mut streams = JoinSet::new();
     let ended = loop {
         tokio::select! {
@@ -41,7 +41,7 @@ pub(crate) async fn accept(link: Link, arrivals: Arrivals) -> Result<(), Close> 
 }
 
 /// Receives one block. An error closes the link.
-async fn take(link: Link, mut stream: RecvStream, arrivals: Arrivals) -> Result<(), Close> {
+async fn take(link: Link, mut stream: RecvStream, arrivals: EventSender) -> Result<(), Close> {
     let Some(header) = read_header(&mut stream).await? else {
         return Ok(());
     };

@@ -86,7 +86,7 @@ struct Match {
 }
 
 /// What the searches for the blocks of one version have learnt about one base.
-pub(crate) struct Finder {
+pub(crate) struct MatchFinder {
     /// The length of the new version.
     length: u64,
     /// By offset in the new version.
@@ -94,7 +94,7 @@ pub(crate) struct Finder {
     samples: Mutex<Option<Samples>>,
 }
 
-impl Finder {
+impl MatchFinder {
     pub(crate) fn new(length: u64) -> Self {
         Self {
             length,

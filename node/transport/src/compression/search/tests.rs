@@ -62,7 +62,7 @@ fn search(old: &[u8], new: &[u8], is_slow: bool) -> Outcome {
         },
         is_late: &|| is_slow,
     };
-    let (finder, mut wrong) = (Finder::new(new.len() as u64), 0);
+    let (finder, mut wrong) = (MatchFinder::new(new.len() as u64), 0);
     let mut blocks: Vec<_> = new.chunks(BLOCK).enumerate().collect();
     blocks.sort_by_key(|(number, _)| number.reverse_bits());
     for (number, mut block) in blocks {
@@ -184,7 +184,9 @@ fn a_block_has_a_bounded_number_of_segments() {
         read: &|span| Some(old.slice(within(span.start)..within(span.end))),
         is_late: &|| false,
     };
-    let segments = Finder::new(new.len() as u64).find(&new, 0, &base).unwrap();
+    let segments = MatchFinder::new(new.len() as u64)
+        .find(&new, 0, &base)
+        .unwrap();
     assert_eq!(segments.len(), MAX_SEGMENTS);
     assert_eq!(
         segments.iter().map(|it| it.length).sum::<usize>(),

@@ -30,14 +30,14 @@ const FILTER_WORDS: usize = 16;
 
 /// The text of a refusal.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Refusal {
+struct RefusalNote {
     /// Tells this refusal from all others.
     id: Option<RefusalId>,
     /// A Bloom filter of the paths that have ever been refused.
     paths: [u64; FILTER_WORDS],
 }
 
-impl Refusal {
+impl RefusalNote {
     /// The refusals of releases up to 0.5.0 may be of any path.
     fn read(note: &Note) -> Self {
         serde_json::from_str(note.text.trim_start_matches(Note::REFUSAL)).unwrap_or(Self {
@@ -58,7 +58,7 @@ impl Refusal {
     }
 }
 
-/// The word and the bit of a path in [`Refusal::paths`].
+/// The word and the bit of a path in [`RefusalNote::paths`].
 fn bit_of(path: &str) -> (usize, u64) {
     let [word, bit, ..] = *blake3::hash(path.as_bytes()).as_bytes();
     (usize::from(word) % FILTER_WORDS, 1 << (bit % 64))
@@ -80,7 +80,7 @@ pub(super) struct AnonymousRefusals {
     pub(super) names: RefusalAge,
     /// For the right to read a file.
     pub(super) files: RefusalAge,
-    refusal: Refusal,
+    refusal: RefusalNote,
     /// Whether members were asked for it. They may then have later answers too.
     pub(super) asks_keepers: bool,
 }
@@ -134,7 +134,7 @@ impl Repository {
             self.topic.find_all(&names, reach),
             common.find_all(&common_names, reach)
         );
-        let id_of: fn(&Note) -> _ = |note| Refusal::read(note).id;
+        let id_of: fn(&Note) -> _ = |note| RefusalNote::read(note).id;
         self.topic
             .order_refusals(CLOSED, &mut own[0], reach, id_of)
             .await;
@@ -157,12 +157,12 @@ impl Repository {
         let mut closures = AnonymousRefusals {
             names: RefusalAge::of(last),
             files: RefusalAge::of(last),
-            refusal: Refusal::read(last),
+            refusal: RefusalNote::read(last),
             asks_keepers: reach != Reach::Here,
         };
         self.remember(closures.id());
         for note in notes {
-            closures.refusal.add(Refusal::read(note));
+            closures.refusal.add(RefusalNote::read(note));
         }
         // A slow survey may write its note after a later job's.
         let mut listed = own[1].youngest.iter().chain(&own[1].of_job);

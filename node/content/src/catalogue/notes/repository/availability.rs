@@ -8,11 +8,11 @@ use dfnode_node::ops::SoughtTask;
 use dfnode_source::hubs::{File, HubPath};
 
 use super::anonymous_refusals::AnonymousRefusals;
-use super::{FILES, Record, Repository, WantedFiles};
+use super::{FILES, NoteBody, Repository, WantedFiles};
 use crate::Selection;
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::tree::folders_of;
-use crate::catalogue::rule::{Availability, Claim};
+use crate::catalogue::rule::{Availability, VersionClaim};
 
 /// How far a search goes.
 #[derive(Clone, Copy)]
@@ -49,7 +49,7 @@ impl Repository {
     /// files of preheats, and those that only other hosts have asked for.
     pub(super) async fn stock(
         &self,
-        claim: &Claim,
+        claim: &VersionClaim,
         paths: BTreeSet<String>,
         takes_on_trust: bool,
         search: SearchDepth,
@@ -94,8 +94,8 @@ impl Repository {
         let notes = self.topic.find_all(&names, reach).await;
         for (path, found) in unknown.into_iter().zip(notes) {
             match self.record(found.youngest, search.closure.files).await {
-                Some(Record::File(file)) => _ = files.insert(path, (file, takes_on_trust)),
-                Some(Record::Absent) => {}
+                Some(NoteBody::File(file)) => _ = files.insert(path, (file, takes_on_trust)),
+                Some(NoteBody::Absent) => {}
                 Some(_) | None => _ = stock.lacking.insert(path),
             }
         }
@@ -156,7 +156,7 @@ impl Repository {
         let meaning = Box::pin(self.would_mean(WantedFiles::Selected(&all))).await?;
         let mut paths = self.paths(&meaning.version, search).await?;
         paths.retain(|path| path.starts_with(&self.place.path));
-        let claim = Claim::after(&[], &meaning.version);
+        let claim = VersionClaim::after(&[], &meaning.version);
         let stock = Box::pin(self.stock(&claim, paths, false, search)).await;
         Some(stock.lacking.is_empty() && !stock.available.is_empty())
     }

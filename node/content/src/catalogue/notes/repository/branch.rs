@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dfnode_api::stale_if_error::Meaning;
+use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{Hub, is_hash};
 use dfnode_tracker::Extent;
@@ -20,12 +20,12 @@ use tokio::time::Instant;
 
 use super::anonymous_refusals::AnonymousRefusals;
 use super::availability::SearchDepth;
-use super::{Record, Repository, text};
+use super::{NoteBody, Repository, text};
 use crate::Selection;
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, KnownVersions, words};
 use crate::catalogue::notes::tree::{Tree, folders_of};
-use crate::catalogue::rule::{self, Choice, Claim};
+use crate::catalogue::rule::{self, VersionChooser, VersionClaim};
 use crate::target::key_of_place;
 
 /// The files that a caller wants.
@@ -42,7 +42,7 @@ pub enum WantedFiles<'a> {
 /// The commits in a plain note of a branch or of its past, each with a note of its age.
 fn plain_commits(note: &Note) -> Vec<(String, Note)> {
     let commits: Vec<(String, u64)> = match serde_json::from_str(&note.text) {
-        Ok(Record::Commit(id)) => vec![(id, 0)],
+        Ok(NoteBody::Commit(id)) => vec![(id, 0)],
         Ok(_) | Err(_) => serde_json::from_str(&note.text).unwrap_or_default(),
     };
     let aged = |(id, age_ms)| {
@@ -54,7 +54,7 @@ fn plain_commits(note: &Note) -> Vec<(String, Note)> {
 }
 
 /// While there is a job, only this host's own requests move a branch.
-fn counting(known: &KnownVersions) -> Vec<Claim> {
+fn counting(known: &KnownVersions) -> Vec<VersionClaim> {
     let mut claims = known.counting(!known.has_job());
     // A member may have written the commit.
     claims.retain(|it| is_hash(&it.version));
@@ -132,7 +132,7 @@ impl Repository {
         &self,
         wanted: WantedFiles<'_>,
         search: SearchDepth,
-    ) -> Option<Meaning> {
+    ) -> Option<StaleResolution> {
         let mut known = self.known(search.closure, Reach::Here).await;
         if !known.has_job() {
             known = self.known(search.closure, search.reach).await;
@@ -161,11 +161,11 @@ impl Repository {
 
     async fn choose(
         &self,
-        claims: &[Claim],
+        claims: &[VersionClaim],
         wanted: WantedFiles<'_>,
         search: SearchDepth,
-    ) -> Option<Meaning> {
-        let mut choice = Choice::among(claims).without(|commit| self.is_blocked(commit));
+    ) -> Option<StaleResolution> {
+        let mut choice = VersionChooser::among(claims).without(|commit| self.is_blocked(commit));
         let takes_on_trust = !claims.iter().any(|it| it.is_pinned);
         while let Some(claim) = choice.open() {
             let paths = match wanted {
@@ -216,7 +216,7 @@ impl Repository {
     /// How many files each of the `candidates` lacks for a caller that has not said what it wants.
     async fn lacking_for_client(
         &self,
-        candidates: &[Claim],
+        candidates: &[VersionClaim],
         takes_on_trust: bool,
         search: SearchDepth,
     ) -> Vec<Option<usize>> {
@@ -300,7 +300,7 @@ impl Repository {
         }
         texts.push(plain(
             self.branch_name(""),
-            &Record::Commit(commit.to_owned()),
+            &NoteBody::Commit(commit.to_owned()),
         ));
         let listing = async {
             for commit in &commits {
@@ -338,7 +338,7 @@ impl Repository {
     /// The notes with which a job says that the place is at `commit`.
     pub(super) async fn claim_for_job(&self, commit: &str) -> Vec<(String, String)> {
         let name = self.branch_name(&self.place.path);
-        let mut texts = vec![plain(name, &Record::Commit(commit.to_owned()))];
+        let mut texts = vec![plain(name, &NoteBody::Commit(commit.to_owned()))];
         if self.is_branch() {
             let known = self
                 .known(AnonymousRefusals::default(), Reach::Keepers)
@@ -378,7 +378,7 @@ impl Repository {
                     && file.digest == item.tag
                 {
                     commit.clone_into(&mut file.revision);
-                    texts.push(text(at.file_name(commit), &Record::File(file)));
+                    texts.push(text(at.file_name(commit), &NoteBody::File(file)));
                     break;
                 }
             }

@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_hours(1);
 
 /// The text of a check.
 #[derive(Serialize, Deserialize)]
-struct Check {
+struct PublicCheckNote {
     time: AnswerTime,
     /// The positions of the public files in the listing.
     public: Positions,
@@ -42,7 +42,7 @@ struct Check {
     age: Duration,
 }
 
-impl Check {
+impl PublicCheckNote {
     fn is_due(&self, listing: &JobListing) -> bool {
         let withholds = |at: usize| listing.tree.items[at].tag.is_some() && !self.public.has(at);
         let retry = if self.public.is_empty() {
@@ -56,9 +56,9 @@ impl Check {
 
 enum State {
     Unchecked,
-    Current(Check),
+    Current(PublicCheckNote),
     /// A refusal is later.
-    Outdated(Check),
+    Outdated(PublicCheckNote),
 }
 
 fn check_name(id: &str) -> String {
@@ -71,7 +71,7 @@ fn texts_of(survey: &PublicFiles, id: &str) -> Vec<(String, String)> {
     let time = survey.closures.time_of(survey.began);
     let mut texts = vec![text(
         check_name(id),
-        &Check {
+        &PublicCheckNote {
             time,
             public,
             age: Duration::ZERO,
@@ -121,8 +121,8 @@ impl Repository {
             return State::Unchecked;
         };
         let json = self.topic.whole(note, MAX_CHECK_BYTES).await;
-        let check = json.and_then(|it| serde_json::from_str::<Check>(&it).ok());
-        match check.map(|it| Check {
+        let check = json.and_then(|it| serde_json::from_str::<PublicCheckNote>(&it).ok());
+        match check.map(|it| PublicCheckNote {
             age: note.age,
             ..it
         }) {
@@ -272,7 +272,7 @@ mod tests {
     fn checks_keep_their_bytes() {
         let stored =
             r#"{"time":{"after":[[1,7],[[2,0],null]],"lag_ms":2},"public":[{"start":1,"end":3}]}"#;
-        let check: Check = serde_json::from_str(stored).unwrap();
+        let check: PublicCheckNote = serde_json::from_str(stored).unwrap();
         assert_eq!(
             [0, 1, 2, 3].map(|at| check.public.has(at)),
             [false, true, true, false]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{File, HubPath};
 
-use super::{FILES, Record, Repository, text};
+use super::{FILES, NoteBody, Repository, text};
 use crate::catalogue::notes::chunked;
 use crate::catalogue::notes::topic::RefusalAge;
 use crate::catalogue::notes::tree::{Item, Tree, folders_of};
@@ -121,7 +121,7 @@ impl JobListing {
         match &self.single {
             Some(file) => text(
                 format!("file {revision} {path}"),
-                &Record::File(file.clone()),
+                &NoteBody::File(file.clone()),
             ),
             None => text(format!("{FILES} {revision} {path}"), &*self.tree),
         }
@@ -165,7 +165,7 @@ impl Repository {
         }
         let name = self.file_name(commit);
         if let Some(note) = self.topic.find(&name, Reach::Here).await.of_job
-            && let Some(Record::File(file)) =
+            && let Some(NoteBody::File(file)) =
                 self.record(Some(note.clone()), RefusalAge::default()).await
         {
             let (place, id) = (

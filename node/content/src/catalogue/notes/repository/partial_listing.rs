@@ -10,7 +10,7 @@ use dfnode_node::notes::Reach;
 use dfnode_source::hubs::is_hash;
 
 use super::anonymous_refusals::AnonymousRefusals;
-use super::{Record, Repository, text};
+use super::{NoteBody, Repository, text};
 use crate::catalogue::notes::tree::{Item, Tree};
 
 /// The kind of tree that has only paths.
@@ -68,7 +68,7 @@ impl Repository {
         let notes = self.topic.find_all(&names, reach).await;
         let mut tree = Tree::clone(&paths);
         for (item, found) in tree.items.iter_mut().zip(notes) {
-            let Record::File(file) = self.record(found.youngest, closure.files).await? else {
+            let NoteBody::File(file) = self.record(found.youngest, closure.files).await? else {
                 return None;
             };
             (item.length, item.tag) = (Some(file.length?), Some(file.digest?));

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use super::anonymous_refusals::AnonymousRefusals;
 use super::availability::SearchDepth;
-use super::{Record, Repository, text};
-use crate::catalogue::notes::state::Publicity;
+use super::{NoteBody, Repository, text};
+use crate::catalogue::notes::state::AnonymousAccess;
 use crate::catalogue::notes::topic::{Key, RENEWAL, key_of};
 use crate::catalogue::notes::tree::Tree;
 
@@ -24,7 +24,7 @@ impl Repository {
     /// Whether the hub has lately shown that it gives all files of `commit` to a caller without a login.
     pub fn was_public(&self, commit: &str) -> bool {
         let known = self.notes.public.get(&self.revision_key(commit));
-        matches!(known, Some(Publicity::All(_)))
+        matches!(known, Some(AnonymousAccess::All(_)))
     }
 
     /// Whether this host knows that the hub may have refused the file at the place to a caller without a login.
@@ -57,7 +57,7 @@ impl Repository {
         if let Err(failure) = &answer {
             self.notes
                 .public
-                .insert(self.revision_key(&file.revision), Publicity::Withheld);
+                .insert(self.revision_key(&file.revision), AnonymousAccess::Withheld);
             if self.notes.is_denial(&request, file, failure, asked) {
                 self.close().await;
             }
@@ -89,8 +89,8 @@ impl Repository {
         let known = notes.public.get(&key);
         match known {
             _ if !closures.files.is_not_within(RENEWAL) => return None,
-            Some(Publicity::Withheld) => return None,
-            Some(Publicity::All(asked)) if !closures.may_have_refused(&file.path) => {
+            Some(AnonymousAccess::Withheld) => return None,
+            Some(AnonymousAccess::All(asked)) if !closures.may_have_refused(&file.path) => {
                 return Some(asked);
             }
             Some(_) if self.is_noted(commit, closures).await => return None,
@@ -102,9 +102,9 @@ impl Repository {
             notes.public.insert(
                 key,
                 if is_ungated {
-                    Publicity::All(asked)
+                    AnonymousAccess::All(asked)
                 } else {
-                    Publicity::ByFile
+                    AnonymousAccess::ByFile
                 },
             );
         }
@@ -152,7 +152,7 @@ impl Repository {
             return self.confirm(&commit).await;
         };
 
-        let (name, json) = text(self.file_name(&commit), &Record::File(grant.file));
+        let (name, json) = text(self.file_name(&commit), &NoteBody::File(grant.file));
         // After a refusal, the same text is news again.
         let is_news = is_worth_noting
             && (self.is_news(&name, &json) || is_closed && !self.is_noted(&commit, closures).await);
@@ -218,7 +218,7 @@ impl Repository {
         }
         let key = self.revision_key(&self.place.revision);
         let _turn = self.notes.turns.enter(key).await;
-        if !matches!(self.notes.public.get(&key), Some(Publicity::Withheld)) {
+        if !matches!(self.notes.public.get(&key), Some(AnonymousAccess::Withheld)) {
             let _ = self.ask_anonymously(&self.place).await;
         }
     }

@@ -43,7 +43,7 @@ tokio::task_local! {
 
 /// A repository to which a pin keeps access.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Entry {
+struct KeptRepository {
     /// The URL of its top folder.
     top: String,
     /// The URL of its notes, which also depends on the roots of the pin's author.
@@ -87,7 +87,7 @@ impl Repository {
             let server = server_of(&place.endpoint.parse().ok()?);
             // Release 0.5.0 writes and reads the list under one name only.
             for name in names_of_server(&server) {
-                by_server.entry(name).or_default().insert(Entry {
+                by_server.entry(name).or_default().insert(KeptRepository {
                     top: top.to_string(),
                     topic: topic.url.to_string(),
                 });
@@ -113,9 +113,9 @@ impl Repository {
         let found: Vec<_> = found.into_iter().flat_map(|it| it.of_pins).collect();
         for note in found {
             let json = lists.whole(&note, MAX_LIST_BYTES).await.unwrap_or_default();
-            entries.extend(serde_json::from_str::<Vec<Entry>>(&json).unwrap_or_default());
+            entries.extend(serde_json::from_str::<Vec<KeptRepository>>(&json).unwrap_or_default());
         }
-        let repository = |entry: Entry| {
+        let repository = |entry: KeptRepository| {
             let top = HubPath::of(&entry.top.parse().ok()?)?.ok()?;
             let mut repository = Self::of(notes, &top, None)?;
             repository.topic.url = entry.topic.parse().ok()?;

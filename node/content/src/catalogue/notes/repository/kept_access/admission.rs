@@ -11,8 +11,8 @@ use dfnode_source::hubs::{HubPath, is_hash};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::select;
 
-use super::term::Pin;
-use super::token::Scope;
+use super::term::AccessPin;
+use super::token::GrantedFiles;
 use crate::catalogue::notes::repository::refusals::IS_ASKING;
 use crate::catalogue::notes::repository::{Repository, WantedFiles};
 use crate::catalogue::notes::state::Notes;
@@ -74,7 +74,7 @@ impl Repository {
         }
     }
 
-    fn in_pins(&self, pins: &[Pin]) -> Self {
+    fn in_pins(&self, pins: &[AccessPin]) -> Self {
         let path = &self.place.path;
         let holding = pins
             .iter()
@@ -106,7 +106,12 @@ impl Repository {
 
     /// Those of the `pins` that admit the token to the place.
     #[dfnode_base::compiled_once]
-    async fn admitting(&self, token: &Token, pins: Vec<Pin>, standing: TokenStatus) -> Vec<Pin> {
+    async fn admitting(
+        &self,
+        token: &Token,
+        pins: Vec<AccessPin>,
+        standing: TokenStatus,
+    ) -> Vec<AccessPin> {
         let (path, mut all) = (&self.place.path, Vec::new());
         for pin in pins {
             let mut scopes = vec![pin.each_file(), pin.whole()];
@@ -114,7 +119,7 @@ impl Repository {
                 scopes.push(pin.file(path));
                 scopes.extend(self.inherited_scopes(&pin, path).await);
             } else {
-                scopes.push(Scope::Listing);
+                scopes.push(GrantedFiles::Listing);
             }
             all.push((pin, scopes));
         }

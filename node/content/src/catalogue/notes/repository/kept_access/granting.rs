@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_api::access::kept_access::{History, Token, TokenStatus};
+use dfnode_api::access::kept_access::{GrantHistory, Token, TokenStatus};
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_http::AUTHORIZATION_TTL;
@@ -19,8 +19,8 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::term::{AccessTerm, Pin, TERM};
-use super::token::{Scope, Verdicts};
+use super::term::{AccessPin, AccessTerm, TERM};
+use super::token::{GrantedFiles, LatestTokenNotes};
 use crate::catalogue::notes::repository::job_listing::JobListing;
 use crate::catalogue::notes::repository::{Repository, lag_ms, text};
 use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, TokenProgress};
@@ -46,15 +46,15 @@ impl KeptPin {
 }
 
 /// A caller with a token, and one pin that keeps access to its repository.
-struct Reader<'a> {
+struct TokenCaller<'a> {
     caller: &'a Fetch,
     token: &'a Token,
-    pin: &'a Pin,
+    pin: &'a AccessPin,
     /// What the keepers knew of the token when the caller came.
-    known: Verdicts,
+    known: LatestTokenNotes,
 }
 
-impl Reader<'_> {
+impl TokenCaller<'_> {
     /// Whether the token gets the whole pin by an acceptance of release 0.5.0.
     fn has_old_acceptance(&self) -> bool {
         let term = &self.pin.term;
@@ -90,7 +90,7 @@ impl Repository {
                 let known = self
                     .verdicts(&token, &pin.of_sample(), Reach::Keepers)
                     .await;
-                let reader = Reader {
+                let reader = TokenCaller {
                     caller,
                     token: &token,
                     pin,
@@ -107,20 +107,23 @@ impl Repository {
     }
 
     /// The `grant` of a model's file that `pin` lacks. It counts once a later pin has that file.
-    fn other_version(&self, pin: &Pin, grant: &Grant) -> Option<(Scope, Instant)> {
+    fn other_version(&self, pin: &AccessPin, grant: &Grant) -> Option<(GrantedFiles, Instant)> {
         let (path, digest, listing) = (
             &self.place.path,
             grant.file.digest.clone()?,
             &pin.files.listing,
         );
         let is_other = listing.digest_of(path) != Some(digest.as_str());
-        (is_other && self.takes_notes() && listing.holds_few() && pin.whole() != Scope::Ungated)
-            .then(|| (Scope::File(path.clone(), digest), grant.asked))
+        (is_other
+            && self.takes_notes()
+            && listing.holds_few()
+            && pin.whole() != GrantedFiles::Ungated)
+            .then(|| (GrantedFiles::File(path.clone(), digest), grant.asked))
     }
 
     /// Asks for each file that the token gets by an acceptance of release 0.5.0. A refusal ends that acceptance, and
     /// the grants replace it once the hub has answered for all.
-    async fn check_old_acceptance(&self, reader: &Reader<'_>) {
+    async fn check_old_acceptance(&self, reader: &TokenCaller<'_>) {
         let (files, began) = (&reader.pin.files, Instant::now());
         let name = format!("{:?} {}", self.hashes_of(reader.token), files.id);
         // Of the files of one download, only the first does this.
@@ -137,13 +140,13 @@ impl Repository {
                 return;
             }
         }
-        self.write_grants(reader, [(Scope::Listing, began)].into(), false)
+        self.write_grants(reader, [(GrantedFiles::Listing, began)].into(), false)
             .await;
     }
 
     /// Whether a grant of the file at `path` would count for `pin`, and this host has no recent one.
-    async fn is_due(&self, token: &Token, pin: &Pin, path: &str) -> bool {
-        if !pin.files.listing.holds(path) && pin.whole() != Scope::Ungated {
+    async fn is_due(&self, token: &Token, pin: &AccessPin, path: &str) -> bool {
+        if !pin.files.listing.holds(path) && pin.whole() != GrantedFiles::Ungated {
             return false;
         }
         let pause = AUTHORIZATION_TTL.min(Duration::from_secs(pin.term.seconds) / RENEWALS);
@@ -151,7 +154,7 @@ impl Repository {
         let verdicts = self.verdicts(token, &scopes, Reach::Here).await;
         // Hosts may disagree on the order of a grant and a refusal that are close.
         let is_recent =
-            |it: History| it.is_within(pause) && !verdicts.has_refusal_within(2 * pause);
+            |it: GrantHistory| it.is_within(pause) && !verdicts.has_refusal_within(2 * pause);
         !scopes
             .iter()
             .any(|it| is_recent(verdicts.history(it, pin.term.series)))
@@ -160,8 +163,13 @@ impl Repository {
     /// Notes the grant of the pinned file at `path`. The hub is asked for it, unless `grant` is for the same bytes.
     /// Returns `None` if it gives none.
     #[dfnode_base::compiled_once]
-    async fn renew(&self, reader: &Reader<'_>, path: String, grant: Option<&Grant>) -> Option<()> {
-        let Reader {
+    async fn renew(
+        &self,
+        reader: &TokenCaller<'_>,
+        path: String,
+        grant: Option<&Grant>,
+    ) -> Option<()> {
+        let TokenCaller {
             caller, token, pin, ..
         } = *reader;
         let (notes, key) = (&self.notes, key_of(self.hashes_of(token)));
@@ -202,12 +210,12 @@ impl Repository {
         } else {
             scopes.extend(listing.holds_few().then(|| (pin.file(&path), asked)));
             if let Some(since) = self.tally(reader, &file, asked) {
-                scopes.extend([(pin.each_file(), since), (Scope::Listing, asked)]);
+                scopes.extend([(pin.each_file(), since), (GrantedFiles::Listing, asked)]);
             }
         }
         if listing.holds_few() && listing.holds(&path) && Box::pin(self.may_list(pin, &file)).await
         {
-            scopes.insert(Scope::Listing, asked);
+            scopes.insert(GrantedFiles::Listing, asked);
         }
         let _turn = match turn {
             Some(turn) => turn,
@@ -219,7 +227,7 @@ impl Repository {
     }
 
     /// Whether a reader of `file` may list `pin`. A public file does not show private ones, whose digests hubs hide.
-    async fn may_list(&self, pin: &Pin, file: &HubPath) -> bool {
+    async fn may_list(&self, pin: &AccessPin, file: &HubPath) -> bool {
         let (commit, sample) = &pin.term.sample;
         let at = self.with_path(&file.path);
         let public = at.job_listings(commit, Reach::Here).await;
@@ -229,7 +237,7 @@ impl Repository {
     }
 
     /// Counts the grant of a pinned `file`. Returns the time of the oldest grant once all files have one.
-    fn tally(&self, reader: &Reader<'_>, file: &HubPath, asked: Instant) -> Option<Instant> {
+    fn tally(&self, reader: &TokenCaller<'_>, file: &HubPath, asked: Instant) -> Option<Instant> {
         let pin = reader.pin;
         let (all, listing) = (self.notes.tallies.lock(), &pin.files.listing);
         let key = key_of((self.hashes_of(reader.token), &pin.files.id));
@@ -260,16 +268,17 @@ impl Repository {
     /// Writes those of the grants that no later answer has overtaken, and sends them to the keepers in the background.
     async fn write_grants(
         &self,
-        reader: &Reader<'_>,
-        mut scopes: BTreeMap<Scope, Instant>,
+        reader: &TokenCaller<'_>,
+        mut scopes: BTreeMap<GrantedFiles, Instant>,
         leaves_acceptance: bool,
     ) {
         let (series, of_sample) = (reader.pin.term.series, reader.pin.of_sample());
         let verdicts = self.verdicts(reader.token, &of_sample, Reach::Here).await;
         scopes.retain(|scope, asked| {
-            let has_later = |it: &Verdicts| it.history(scope, series).is_within(asked.elapsed());
+            let has_later =
+                |it: &LatestTokenNotes| it.history(scope, series).is_within(asked.elapsed());
             // A tally may have begun long ago.
-            let is_stale = matches!(scope, Scope::Pin(_))
+            let is_stale = matches!(scope, GrantedFiles::Pin(_))
                 && (has_later(&verdicts) || has_later(&reader.known));
             !is_stale
                 && !verdicts.has_refusal_since(*asked)
@@ -281,7 +290,7 @@ impl Repository {
             return;
         }
         let ages = of_sample.iter().flat_map(|scope| {
-            let age = |it: &Verdicts| it.history(scope, series).unrefused_age();
+            let age = |it: &LatestTokenNotes| it.history(scope, series).unrefused_age();
             [
                 scopes.get(scope).map(Instant::elapsed),
                 age(&verdicts),
@@ -327,13 +336,13 @@ impl Repository {
         };
         // Nobody has noted refusals while the job was read.
         if self.ask(author, &token, sample).await == TokenStatus::Accepted {
-            let mut scopes = vec![Scope::Listing, term.whole(&listing.id()?)];
+            let mut scopes = vec![GrantedFiles::Listing, term.whole(&listing.id()?)];
             // A later pin has no lineage if a host with release 0.5.0 makes it.
             if !is_ungated && listing.holds_few() {
                 scopes.extend(
                     listing
                         .held()
-                        .map(|at| Scope::file(&listing, &listing.place_at(at).path)),
+                        .map(|at| GrantedFiles::file(&listing, &listing.place_at(at).path)),
                 );
             }
             let scopes = scopes.into_iter().map(|it| (it, pin.began)).collect();

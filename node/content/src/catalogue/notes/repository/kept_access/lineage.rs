@@ -5,8 +5,8 @@
 use dfnode_node::notes::Reach;
 use serde::{Deserialize, Serialize};
 
-use super::term::Pin;
-use super::token::Scope;
+use super::term::AccessPin;
+use super::token::GrantedFiles;
 use crate::catalogue::notes::repository::file_set::Positions;
 use crate::catalogue::notes::repository::{JobListing, Repository, text};
 
@@ -16,7 +16,7 @@ const MAX_LINEAGE_BYTES: usize = 1024 * 1024;
 
 /// An earlier pin.
 #[derive(Serialize, Deserialize)]
-struct Ancestor {
+struct EarlierPin {
     /// The id of its listing.
     id: String,
     /// The files of the present listing that it had with the same path and digest.
@@ -39,7 +39,7 @@ fn unchanged(new: &JobListing, old: &JobListing) -> Vec<(usize, usize)> {
 
 impl Repository {
     /// The latest come first.
-    async fn ancestors(&self, pin: &Pin) -> Vec<Ancestor> {
+    async fn ancestors(&self, pin: &AccessPin) -> Vec<EarlierPin> {
         let mut all = Vec::new();
         for note in self
             .topic
@@ -52,27 +52,30 @@ impl Repository {
                 .whole(&note, MAX_LINEAGE_BYTES)
                 .await
                 .unwrap_or_default();
-            all.extend(serde_json::from_str::<Vec<Ancestor>>(&json).unwrap_or_default());
+            all.extend(serde_json::from_str::<Vec<EarlierPin>>(&json).unwrap_or_default());
         }
         all
     }
 
     /// The scopes of earlier pins that cover the file at `path` in `pin`.
     #[dfnode_base::compiled_once]
-    pub(super) async fn inherited_scopes(&self, pin: &Pin, path: &str) -> Vec<Scope> {
+    pub(super) async fn inherited_scopes(&self, pin: &AccessPin, path: &str) -> Vec<GrantedFiles> {
         let mut ancestors = self.ancestors(pin).await;
         let at = pin.files.listing.position(path);
         ancestors.retain(|it| at.is_some_and(|at| it.shared.has(at)));
-        ancestors.into_iter().map(|it| Scope::Pin(it.id)).collect()
+        ancestors
+            .into_iter()
+            .map(|it| GrantedFiles::Pin(it.id))
+            .collect()
     }
 
     /// The note for a new pin of `listing`, if it shares files with the current pins.
     #[dfnode_base::compiled_once]
     pub(super) async fn lineage_text(&self, listing: &JobListing) -> Option<(String, String)> {
-        let (id, mut lineage) = (listing.id()?, Vec::<Ancestor>::new());
+        let (id, mut lineage) = (listing.id()?, Vec::<EarlierPin>::new());
         for pin in self.pins().await {
             let pairs = unchanged(listing, &pin.files.listing);
-            let parent = Ancestor {
+            let parent = EarlierPin {
                 id: pin.files.id.clone(),
                 shared: pin.files.listing.held().collect(),
             };

@@ -6,7 +6,7 @@ use dfnode_node::notes::Reach;
 use dfnode_source::hubs::HubPath;
 use serde::{Deserialize, Serialize};
 
-use super::token::Scope;
+use super::token::GrantedFiles;
 use crate::catalogue::notes::repository::Repository;
 use crate::catalogue::notes::repository::job_listing::NotedListing;
 
@@ -37,38 +37,38 @@ impl AccessTerm {
     }
 
     /// The scope of a grant for all files of its pin, whose listing has this `id`.
-    pub(super) fn whole(&self, id: &str) -> Scope {
+    pub(super) fn whole(&self, id: &str) -> GrantedFiles {
         if self.is_ungated == Some(true) {
-            Scope::Ungated
+            GrantedFiles::Ungated
         } else {
-            Scope::Pin(id.to_owned())
+            GrantedFiles::Pin(id.to_owned())
         }
     }
 }
 
 /// A pin that keeps access.
-pub(super) struct Pin {
+pub(super) struct AccessPin {
     pub(super) term: AccessTerm,
     pub(super) files: NotedListing,
 }
 
-impl Pin {
-    pub(super) fn file(&self, path: &str) -> Scope {
-        Scope::file(&self.files.listing, path)
+impl AccessPin {
+    pub(super) fn file(&self, path: &str) -> GrantedFiles {
+        GrantedFiles::file(&self.files.listing, path)
     }
 
     /// The scopes that cover the term's sample.
-    pub(super) fn of_sample(&self) -> [Scope; 2] {
+    pub(super) fn of_sample(&self) -> [GrantedFiles; 2] {
         [self.file(&self.term.sample.1), self.whole()]
     }
 
     /// The scope of a token that was given all files one by one.
-    pub(super) fn each_file(&self) -> Scope {
-        Scope::Pin(self.files.id.clone())
+    pub(super) fn each_file(&self) -> GrantedFiles {
+        GrantedFiles::Pin(self.files.id.clone())
     }
 
     /// Like [`Self::each_file`], but that of an ungated repository also covers its later pins.
-    pub(super) fn whole(&self) -> Scope {
+    pub(super) fn whole(&self) -> GrantedFiles {
         self.term.whole(&self.files.id)
     }
 }
@@ -88,19 +88,19 @@ impl Repository {
 
     /// The caller's token, and the current pins, of which there is at least one.
     #[dfnode_base::compiled_once]
-    pub(super) async fn pins_for(&self, caller: &Fetch) -> Option<(Token, Vec<Pin>)> {
+    pub(super) async fn pins_for(&self, caller: &Fetch) -> Option<(Token, Vec<AccessPin>)> {
         let (token, pins) = (Token::of(caller)?, self.pins().await);
         (!pins.is_empty()).then_some((token, pins))
     }
 
-    pub(super) async fn pins(&self) -> Vec<Pin> {
+    pub(super) async fn pins(&self) -> Vec<AccessPin> {
         let mut pins = Vec::new();
         for term in self.terms().await {
             let mut at = self.with_path(&term.sample.1);
             at.topic = self.topic.of_pins(vec![term.seconds]);
             for files in at.job_listings(&term.sample.0, Reach::Here).await {
                 let term = term.clone();
-                pins.push(Pin { term, files });
+                pins.push(AccessPin { term, files });
             }
         }
         pins

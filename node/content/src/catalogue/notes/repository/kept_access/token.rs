@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dfnode_api::access::kept_access::{History, Token};
+use dfnode_api::access::kept_access::{GrantHistory, Token};
 use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ const NOWHERE: &str = "nowhere";
 
 /// What a hub has given to a token.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Scope {
+pub(super) enum GrantedFiles {
     /// The file with this path and digest.
     File(String, String),
     /// Each file of the pin whose listing has this id.
@@ -36,7 +36,7 @@ pub(super) enum Scope {
     Listing,
 }
 
-impl Scope {
+impl GrantedFiles {
     pub(super) fn file(listing: &JobListing, path: &str) -> Self {
         Self::File(
             path.to_owned(),
@@ -56,7 +56,7 @@ impl Scope {
 
 /// The text of a grant or an acceptance.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-struct Acceptance {
+struct GrantNote {
     series: u64,
     /// How long before the note the hub was asked.
     lag_ms: u64,
@@ -69,17 +69,17 @@ struct Acceptance {
 }
 
 /// The youngest notes about one token.
-pub(super) struct Verdicts {
+pub(super) struct LatestTokenNotes {
     accepted: Option<Note>,
     refused: Option<Duration>,
     /// The text of that refusal. Release 0.5.0 writes none.
     pub(super) refusal_id: Option<RefusalId>,
-    given: BTreeMap<Scope, Note>,
+    given: BTreeMap<GrantedFiles, Note>,
     /// The ages were read at different moments, which lie up to this far apart.
     spread: Duration,
 }
 
-fn read(note: &Note) -> Option<Acceptance> {
+fn read(note: &Note) -> Option<GrantNote> {
     serde_json::from_str(note.text.trim_start_matches(Note::BULK)).ok()
 }
 
@@ -87,7 +87,7 @@ fn id_of(refusal: &Note) -> Option<RefusalId> {
     serde_json::from_str(&refusal.text).ok()
 }
 
-impl Verdicts {
+impl LatestTokenNotes {
     fn is_accepted(&self) -> bool {
         self.accepted.as_ref().and_then(read).is_some()
     }
@@ -105,17 +105,17 @@ impl Verdicts {
         self.refused.is_some_and(|age| age <= time)
     }
 
-    pub(super) fn history(&self, scope: &Scope, series: u64) -> History {
+    pub(super) fn history(&self, scope: &GrantedFiles, series: u64) -> GrantHistory {
         self.history_of(self.given.get(scope).filter(|_| self.is_accepted()), series)
     }
 
     /// The history of an acceptance by release 0.5.0.
-    pub(super) fn old_history(&self, series: u64) -> History {
+    pub(super) fn old_history(&self, series: u64) -> GrantHistory {
         let is_old = |note: &&Note| read(note).is_some_and(|it| !it.has_grants);
         self.history_of(self.accepted.as_ref().filter(is_old), series)
     }
 
-    fn history_of(&self, note: Option<&Note>, series: u64) -> History {
+    fn history_of(&self, note: Option<&Note>, series: u64) -> GrantHistory {
         // A note from the future has no age.
         let accepted = note.filter(|it| !it.age.is_zero()).and_then(|note| {
             let lag = Duration::from_millis(read(note).filter(|it| it.series == series)?.lag_ms);
@@ -124,7 +124,7 @@ impl Verdicts {
         let after = note.and_then(read).and_then(|it| it.after);
         // A grant that did not know of the refusal may have overtaken it in transit.
         let refused = self.refused.filter(|_| !covers(after, self.refusal_id));
-        History {
+        GrantHistory {
             accepted,
             refused: refused.map(|age| age.saturating_sub(MAX_TRANSIT)),
         }
@@ -145,7 +145,12 @@ impl Repository {
     }
 
     #[dfnode_base::compiled_once]
-    pub(super) async fn verdicts(&self, token: &Token, scopes: &[Scope], reach: Reach) -> Verdicts {
+    pub(super) async fn verdicts(
+        &self,
+        token: &Token,
+        scopes: &[GrantedFiles],
+        reach: Reach,
+    ) -> LatestTokenNotes {
         let mut names = vec![NOWHERE.to_owned()];
         for hash in self.hashes_of(token) {
             names.extend([ACCEPTED, REFUSED].map(|it| format!("{it} {hash}")));
@@ -166,7 +171,7 @@ impl Repository {
                 .min_by_key(|it| it.age)
         };
         let given = scopes.iter().zip(2..);
-        Verdicts {
+        LatestTokenNotes {
             accepted: youngest(0),
             refused: youngest(1).map(|it| it.age),
             refusal_id: youngest(1).as_ref().and_then(id_of),
@@ -205,13 +210,13 @@ impl Repository {
         &self,
         token: &Token,
         series: u64,
-        scopes: &BTreeMap<Scope, Instant>,
+        scopes: &BTreeMap<GrantedFiles, Instant>,
         after: Option<RefusalId>,
     ) -> Vec<(String, String)> {
         let Some(hash) = self.hashes_of(token).into_iter().next() else {
             return Vec::new();
         };
-        let grant = |asked| Acceptance {
+        let grant = |asked| GrantNote {
             series,
             lag_ms: lag_ms(asked),
             has_grants: true,
@@ -221,7 +226,7 @@ impl Repository {
             .iter()
             .map(|(scope, asked)| {
                 let (name, mut json) = text(scope.name(&hash), &grant(*asked));
-                if matches!(scope, Scope::File(..)) {
+                if matches!(scope, GrantedFiles::File(..)) {
                     json.insert(0, Note::BULK);
                 }
                 (name, json)
@@ -237,7 +242,7 @@ impl Repository {
         series: u64,
         sample_age: Option<Duration>,
     ) -> Option<(String, String)> {
-        let acceptance = Acceptance {
+        let acceptance = GrantNote {
             series: if sample_age.is_some() {
                 series
             } else {
@@ -287,7 +292,7 @@ mod tests {
         let refusal_id = Some(RefusalIds::new().after(None));
         for (after, age, expected) in [(None, 59, false), (None, 50, true), (refusal_id, 61, true)]
         {
-            let grant = Acceptance {
+            let grant = GrantNote {
                 series: 7,
                 lag_ms: 0,
                 has_grants: true,
@@ -295,14 +300,14 @@ mod tests {
             };
             let mut note = Note::new(text(String::new(), &grant).1);
             note.age = Duration::from_secs(age);
-            let verdicts = Verdicts {
+            let verdicts = LatestTokenNotes {
                 accepted: Some(note.clone()),
                 refused: Some(Duration::from_mins(1)),
                 refusal_id,
-                given: [(Scope::Listing, note)].into(),
+                given: [(GrantedFiles::Listing, note)].into(),
                 spread: Duration::ZERO,
             };
-            let history = verdicts.history(&Scope::Listing, 7);
+            let history = verdicts.history(&GrantedFiles::Listing, 7);
             assert_eq!(history.is_within(Duration::MAX), expected, "{age}");
         }
     }
@@ -312,7 +317,7 @@ mod tests {
         for (series, age_ms, expected) in [(7, 100, Some(123)), (8, 100, None), (7, 0, None)] {
             let mut note = Note::new(r#"{"series":7,"lag_ms":20}"#.to_owned());
             note.age = Duration::from_millis(age_ms);
-            let verdicts = Verdicts {
+            let verdicts = LatestTokenNotes {
                 accepted: Some(note),
                 refused: None,
                 refusal_id: None,
@@ -321,7 +326,10 @@ mod tests {
             };
             let history = verdicts.old_history(series);
             assert_eq!(history.accepted, expected.map(Duration::from_millis));
-            assert_eq!(verdicts.history(&Scope::Listing, series).accepted, None);
+            assert_eq!(
+                verdicts.history(&GrantedFiles::Listing, series).accepted,
+                None
+            );
         }
     }
 }
