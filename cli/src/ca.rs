@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
-use dfnode_daemon::start::make_folder;
+use dfnode_daemon::node_config::make_folder;
 use dfnode_engines::Host;
 use dfnode_engines::trust::Store;
 use dfnode_proxy::{Ca, is_own_certificate};

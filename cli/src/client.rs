@@ -10,8 +10,8 @@ use dfnode_node::ops::{OpError, OpErrorKind, Operation};
 use dfnode_node::trusted_path;
 
 use crate::args::{DataDirArgs, KeyArg, SteerArgs};
-use crate::data_dir::{DataDir, NodeSearch};
 use crate::exit::{Exit, ExitError};
+use crate::find_node::{DataDir, NodeSearch};
 use crate::{print, text_file};
 
 /// The limit on the hosts that a message names.

@@ -6,15 +6,15 @@ mod render;
 use std::time::Duration;
 
 use clap::Args as _;
-use dfnode_daemon::check;
+use dfnode_daemon::config_check;
+use dfnode_daemon::node_config::defaults;
 use dfnode_daemon::settings::{NodeArgs, variable_error};
-use dfnode_daemon::start::defaults;
 use tokio::time::timeout;
 
+use crate::cluster_commands::settings::of_daemon;
 use crate::config::{Flags, Settings, Upstream};
 use crate::exit::{Exit, ExitError};
 use crate::print;
-use crate::steer::settings::of_daemon;
 
 /// How long `config print` waits for the daemon, which knows the cluster's settings.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,7 +27,7 @@ pub(crate) fn check(flags: Flags) -> Result<Exit, ExitError> {
         Ok(settings) => {
             print::warnings(&settings.warnings);
             print::warnings(Upstream::of(&settings).ignored);
-            faults.extend(check::faults(&settings));
+            faults.extend(config_check::faults(&settings));
         }
         Err(fault) => faults.push(fault),
     }

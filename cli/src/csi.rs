@@ -3,12 +3,12 @@
 //! Only this process may mount, so it does little else: the daemon downloads and keeps the files. It stores nothing, and
 //! a mounted volume needs neither of them.
 //!
-//! `grpc`, `authority` and `messages` speak to the kubelet. `driver` answers its calls, `request` reads what a pod asks
-//! for, and `mounts` makes the system calls.
+//! `grpc`, `http2_authority` and `messages` speak to the kubelet. `driver` answers its calls, `request` reads what a pod
+//! asks for, and `mounts` makes the system calls.
 
-mod authority;
 mod driver;
 mod grpc;
+mod http2_authority;
 mod messages;
 mod mounts;
 mod request;

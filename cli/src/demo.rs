@@ -16,7 +16,7 @@ pub(crate) use self::nodes::become_node;
 use self::nodes::{Node, Nodes};
 use self::source::Source;
 use crate::exit::{Exit, ExitError};
-use crate::list::view::size;
+use crate::node_commands::view::size;
 use crate::{print, signals};
 
 const MIB: u64 = 1 << 20;

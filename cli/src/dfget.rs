@@ -49,10 +49,10 @@ pub(crate) fn command(words: Vec<OsString>) -> Result<Exit, ExitError> {
     let _bundle = trust(&line, &mut args)?;
     print::warnings(warnings::of_get(&args));
     let runtime = one_thread(&log)?;
-    if get::folder::batch::is_batch(&args) {
+    if get::folder::parallel_downloads::is_batch(&args) {
         return run_on(
             runtime,
-            get::folder::batch::command(&args, translate::dfget(&line)?),
+            get::folder::parallel_downloads::command(&args, translate::dfget(&line)?),
         );
     }
     let (path, options, started) = (get::output_path(&args), get::options(&args)?, Clock::now());

@@ -3,20 +3,20 @@
 //! The node measures ([`dfnode_node::checkup`]), and the modules here turn the measurements into lines of the page.
 //! What the node notices without a test comes from its list of problems.
 
-mod authority;
+mod bypasses;
 mod clock;
 mod cluster;
 mod disk;
 mod engines;
+mod exec_sharing;
 mod kernel;
 mod key;
 mod layers;
 mod node;
-mod page;
-mod paths;
+mod proxy_ca;
 mod pulls;
-mod sharing;
-mod tools;
+mod reachability;
+mod report;
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ use dfnode_view::problems::ProblemKind;
 use serde_json::{Value, json};
 
 use self::node::ExaminedNode;
-use self::page::Check;
+use self::report::Check;
 use crate::args::DoctorArgs;
 use crate::exit::{Exit, ExitError};
 use crate::{print, problems};
@@ -46,9 +46,9 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, ExitError> {
     let (subject, mut checks) = ExaminedNode::find(args).await;
     let mut paths = Vec::new();
     if let Some((status, checkup)) = &subject.running {
-        paths = paths::all(status, checkup);
+        paths = reachability::all(status, checkup);
         checks.extend(cluster::check(checkup));
-        checks.extend(paths::check(&paths));
+        checks.extend(reachability::check(&paths));
         checks.extend(kernel::check(checkup));
     }
     checks.extend(key::check(&subject));
@@ -58,17 +58,17 @@ pub(crate) async fn command(args: &DoctorArgs) -> Result<Exit, ExitError> {
     let reports = engines::find(&subject, args, root);
     let needs_trust = root.is_none() && engines::need_trust(&reports, args);
     let has_client = reports.iter().any(|report| report.runs_with_proxy);
-    checks.extend(authority::check(&subject, needs_trust, has_client));
+    checks.extend(proxy_ca::check(&subject, needs_trust, has_client));
     checks.extend(subject.pulls.as_ref().and_then(pulls::of_this_host));
     checks.extend(layers::check(&subject.layers, &reports));
-    checks.extend(tools::check(&subject));
-    checks.extend(sharing::check(&subject.unshared));
+    checks.extend(exec_sharing::check(&subject));
+    checks.extend(bypasses::check(&subject.unshared));
     checks.extend(engines::check(&subject, args, &reports, root).await);
-    let install = authority::install_step(&subject);
+    let install = proxy_ca::install_step(&subject);
     // Another host's death does not fail the check of this one.
     checks.extend(subject.problems.iter().map(|it| {
         Check::of(it)
-            .with_remedy(sharing::remedy(it, &install))
+            .with_remedy(bypasses::remedy(it, &install))
             .mild_if(it.kind == ProblemKind::HostDown)
     }));
     show(
@@ -85,7 +85,7 @@ fn show(args: &DoctorArgs, checks: &[Check], mut object: Value) -> Result<Exit, 
         (object["ok"], object["checks"]) = (json!(is_healthy), json!(checks));
         print::json(&object)
     } else {
-        print::text(&page::render(checks, page::Style::of_stdout()))
+        print::text(&report::render(checks, report::Style::of_stdout()))
     };
     problems::exit(printed, !is_healthy)
 }

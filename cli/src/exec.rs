@@ -1,9 +1,9 @@
 //! `dfnode exec`: runs a program with the variables that make it use this host's node.
 
-mod bundle;
+mod ca_bundle;
 mod child;
+mod embedded_node;
 pub(crate) mod env;
-mod own_node;
 pub(crate) mod summary;
 pub(crate) mod variables;
 
@@ -15,19 +15,19 @@ use dfnode_proxy::{ShowTools, ShowUsage, ToolsView, Usage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use self::own_node::OwnNode;
+use self::embedded_node::OwnNode;
 use self::variables::EnvPlan;
 use crate::args::{DataDirArgs, ExecArgs};
-use crate::data_dir::NodeSearch;
 use crate::exit::{Exit, ExitError};
-use crate::{client, print, starting};
+use crate::find_node::NodeSearch;
+use crate::{client, print, wait_for_daemon};
 
 /// How long a node may take to answer before the program runs without it.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the program, and ends this process as that one ended.
 pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, ExitError> {
-    bundle::hide_copied_secrets();
+    ca_bundle::hide_copied_secrets();
     let mut data_dir = DataDirArgs {
         data: args.node.data.clone(),
     };
@@ -101,7 +101,7 @@ async fn has_daemon(data_dir: &DataDirArgs, config: Option<&Path>) -> bool {
 /// Returns what the node's proxy offers, or why it cannot be used.
 async fn ask_node(data_dir: &DataDirArgs, config: Option<&Path>) -> Result<ToolsView, String> {
     if let Ok(search) = NodeSearch::of(data_dir.data.as_deref(), config) {
-        starting::wait(&search).await;
+        wait_for_daemon::wait(&search).await;
     }
     let asking = async {
         let node = client::node_of(data_dir, config).await;

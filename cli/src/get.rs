@@ -17,7 +17,7 @@ pub(crate) mod share;
 
 use std::path::PathBuf;
 
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 
 use crate::args::GetArgs;
 use crate::exit::{Exit, ExitError};
@@ -27,16 +27,16 @@ pub(crate) use context::options;
 /// Downloads what `args` name.
 pub(crate) async fn command(args: GetArgs) -> Result<Exit, ExitError> {
     // A batch checks its URLs when it has read them all.
-    if share::is_asked(&args) || !folder::batch::is_batch(&args) {
+    if share::is_asked(&args) || !folder::parallel_downloads::is_batch(&args) {
         crate::print::warnings(request::revision_warning(&args.store, &args.urls));
     }
     if share::is_asked(&args) {
         return Box::pin(share::command(&args)).await;
     }
-    if folder::batch::is_batch(&args) {
-        return Box::pin(folder::batch::command(
+    if folder::parallel_downloads::is_batch(&args) {
+        return Box::pin(folder::parallel_downloads::command(
             &args,
-            folder::batch::DfgetOptions::default(),
+            folder::parallel_downloads::DfgetOptions::default(),
         ))
         .await;
     }

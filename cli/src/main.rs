@@ -2,37 +2,37 @@
 
 mod args;
 mod ca;
-mod chart;
 mod checksum;
 mod client;
+mod cluster_commands;
 mod config_command;
 mod csi;
-mod data_dir;
 mod demo;
 mod dfget;
 mod doctor;
 mod exec;
+mod find_node;
 mod get;
+mod helm_hooks;
 mod interrupt;
 mod key;
-mod list;
 mod manual;
+mod node_commands;
 mod print;
 mod problems;
 mod reload;
 mod runtime;
 mod setup;
-mod starting;
-mod steer;
 mod value_parsers;
 mod view;
+mod wait_for_daemon;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
-use dfnode_daemon::{config, exit, log, signals, text_file, threads};
+use dfnode_daemon::{config, exit, log, signals, text_file, worker_threads};
 use tokio::runtime::Builder;
 
 use args::{
@@ -94,7 +94,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, ExitError> {
                 tracing::warn!("{warning}");
             }
             let daemon = dfnode_daemon::run(settings, env!("DFNODE_BUILT_COMMIT"));
-            run_on(threads::of_node()?, daemon)
+            run_on(worker_threads::of_node()?, daemon)
         }
         Command::Get(args) => {
             print::warnings(args::warnings::of_get(&args));
@@ -108,16 +108,18 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, ExitError> {
         ),
         Command::Status(args) => run_on(
             one_thread(&cli.log)?,
-            list::status(&args.common, args.check),
+            node_commands::status(&args.common, args.check),
         ),
         Command::View(command) => run_on(one_thread(&cli.log)?, view::command(command)),
-        Command::Peers(args) => run_on(one_thread(&cli.log)?, list::peers(&args)),
-        Command::Tasks(args) => run_on(one_thread(&cli.log)?, list::tasks(&args)),
-        Command::Rm(args) => run_on(one_thread(&cli.log)?, list::remove(args)),
-        Command::Steer(command) => run_on(one_thread(&cli.log)?, steer::command(command)),
+        Command::Peers(args) => run_on(one_thread(&cli.log)?, node_commands::peers(&args)),
+        Command::Tasks(args) => run_on(one_thread(&cli.log)?, node_commands::tasks(&args)),
+        Command::Rm(args) => run_on(one_thread(&cli.log)?, node_commands::remove(args)),
+        Command::Steer(command) => {
+            run_on(one_thread(&cli.log)?, cluster_commands::command(command))
+        }
         Command::Reload(args) => run_on(one_thread(&cli.log)?, reload::command(&args)),
         Command::Csi(args) => run_on(of_service(&cli.log)?, csi::command(args)),
-        Command::Chart(command) => run_on(of_service(&cli.log)?, chart::command(command)),
+        Command::Chart(command) => run_on(of_service(&cli.log)?, helm_hooks::command(command)),
         Command::Completions { shell } => manual::print_completions(shell),
         Command::Man { folder } => manual::write_pages(&folder),
         Command::Doctor(args) => run_on(one_thread(&cli.log)?, doctor::command(&args)),
@@ -137,13 +139,15 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, ExitError> {
             config_command::edit::unset(&args)
         }
         Command::Config(ConfigCommand::Set(args)) => {
-            run_on(one_thread(&cli.log)?, steer::settings::set(args))
+            run_on(one_thread(&cli.log)?, cluster_commands::settings::set(args))
         }
-        Command::Config(ConfigCommand::Unset(args)) => {
-            run_on(one_thread(&cli.log)?, steer::settings::unset(args))
-        }
-        Command::Config(ConfigCommand::List(args)) => {
-            run_on(one_thread(&cli.log)?, steer::settings::list(args))
-        }
+        Command::Config(ConfigCommand::Unset(args)) => run_on(
+            one_thread(&cli.log)?,
+            cluster_commands::settings::unset(args),
+        ),
+        Command::Config(ConfigCommand::List(args)) => run_on(
+            one_thread(&cli.log)?,
+            cluster_commands::settings::list(args),
+        ),
     }
 }

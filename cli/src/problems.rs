@@ -15,8 +15,8 @@ use dfnode_view::counted;
 use dfnode_view::problems::{Finding, Problem, ProblemKind, Severity};
 use indicatif::HumanDuration;
 
-use crate::data_dir::DataDir;
 use crate::exit::{Exit, ExitError};
+use crate::find_node::DataDir;
 use crate::print;
 
 /// The problems of the node in `data_dir`. An older release and the node of a download have only their `warnings`.

@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use dfnode_daemon::settings::StatusAddr;
 use dfnode_engines::engine::{Engine, Mode};
 use dfnode_engines::inspect::HostInspector;
-use dfnode_engines::{Host, Plan, apply, probe, report};
+use dfnode_engines::{Host, Plan, apply, proxy_probe, report};
 use dfnode_node::get::HeaderRole;
 use dfnode_proxy::{Ca, is_own_certificate};
 
@@ -31,7 +31,10 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, ExitError> {
     // With --hosts-dir, setup prepares for a node that starts later.
     let (data, answer) = match args.hosts_dir {
         Some(_) => (PathBuf::new(), Ok(())),
-        None => (node_folder(args.data.as_deref())?, probe::check(proxy)),
+        None => (
+            node_folder(args.data.as_deref())?,
+            proxy_probe::check(proxy),
+        ),
     };
     let survey = HostInspector {
         hosts_dir: args.hosts_dir.clone(),

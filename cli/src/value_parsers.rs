@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use dfnode_content::helper::Helper;
+use dfnode_content::helper_program::Helper;
 use dfnode_content::image::ImageName;
 use dfnode_content::{Selection, Target};
 use dfnode_daemon::settings::{ValueError, wrong};

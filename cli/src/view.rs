@@ -2,9 +2,9 @@
 
 mod download;
 mod keyboard;
-mod names;
 mod overview;
 mod screen;
+mod short_names;
 mod top;
 
 use std::fmt::Write as _;
@@ -28,7 +28,7 @@ pub(crate) use self::overview::{cache_text, state_text};
 use crate::args::{LsArgs, SteerArgs, ViewCommand};
 use crate::client::DaemonClient;
 use crate::exit::{Exit, ExitError};
-use crate::list::table::table;
+use crate::node_commands::table::table;
 use crate::{client, get, print, problems};
 
 /// How many hosts a row of `ls` names.

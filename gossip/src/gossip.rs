@@ -20,17 +20,17 @@ use crate::{
     Subject, Violation,
 };
 
-mod cards;
 mod clock;
 mod events;
 mod footprint;
+mod member_metadata;
 mod membership;
-mod schedule;
 mod sync;
+mod sync_schedule;
 
 use clock::Clock;
 pub use footprint::Footprint;
-use schedule::SyncSchedule;
+use sync_schedule::SyncSchedule;
 
 /// Capacity that the output queue keeps when it is empty.
 const RETAINED_OUTPUTS: usize = 32;

@@ -41,9 +41,9 @@ use crate::wire::{Header, MemberState, Record, swim_datagram};
 use crate::{Config, Member, Now, PeerId, Rival, Violation};
 
 mod codec;
+mod down_conflicts;
 mod filter;
 mod identity;
-mod reconcile;
 mod suspicions;
 mod timers;
 mod timing;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_api::claims::ClaimRequest;
+use dfnode_api::first_read_claims::ClaimRequest;
 use dfnode_api::get::{
     Caller, Claim, Download, DownloadSender, Fetch, GetError, GetRequest, PeerView, RemoveError,
     RemoveOutcome, RemoveRequest, SourcePolicy, Status, TaskView, check_header_count,
@@ -27,7 +27,7 @@ use url::Url;
 use crate::checkup::{Checkup, ProxyState};
 use crate::control::Service;
 use crate::driver::{Activity, Command, DownloadJob};
-use crate::hooks::Hooks;
+use crate::internal_api::Hooks;
 use crate::ops::row::Row;
 use crate::ops::shares::make_if_empty;
 use crate::ops::{

@@ -1,7 +1,7 @@
 //! The node: runs the gossip and tracker state machines with sockets, disk, clock and keys.
 
-mod adoption;
 mod answers;
+mod bypassed_versions;
 mod callbacks;
 pub mod checkup;
 pub mod config;
@@ -13,14 +13,15 @@ mod faults;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod handle;
-#[doc(hidden)]
-pub mod hooks;
 mod host_local;
+#[doc(hidden)]
+pub mod internal_api;
 pub mod json;
 mod node;
+mod offered_files;
 pub mod ops;
 mod packs;
-mod removals;
+mod removal_events;
 mod replica;
 mod settings;
 mod sparse;
@@ -28,7 +29,6 @@ mod startup;
 mod telemetry;
 #[doc(hidden)]
 pub mod traces;
-mod uncached;
 mod web;
 
 pub use config::Config;

@@ -43,7 +43,7 @@ use crate::handle::Handle;
 use crate::host_local::HostLocal;
 use crate::ops::{self, Operations};
 use crate::packs::{self, Packs};
-use crate::removals::Removals;
+use crate::removal_events::Removals;
 use crate::settings::Settings;
 use crate::startup::error::StartError;
 use crate::startup::full_disk;
@@ -76,7 +76,7 @@ pub struct StartOptions {
     /// The decisions of the cluster's operators.
     #[doc(hidden)]
     pub policy: Option<Arc<Policy>>,
-    /// Whether commands, HTTP requests and members' requests wait for [`crate::hooks::Hooks::start_answering`].
+    /// Whether commands, HTTP requests and members' requests wait for [`crate::internal_api::Hooks::start_answering`].
     #[doc(hidden)]
     pub answers_later: bool,
     /// Whether the node joins only once it has its card. Members take a node without one for an older release.
@@ -190,7 +190,7 @@ impl Node {
         let ops = Arc::new(Operations {
             layers,
             offering: tokio::sync::Mutex::default(),
-            output_offers: crate::adoption::OutputOffers::new(context.about.role),
+            output_offers: crate::offered_files::OutputOffers::new(context.about.role),
             table: ops::Table::default(),
             commands,
             checker: Checker::new(&config, settings.subscribe()),

@@ -28,14 +28,14 @@ use crate::intercept::ca::Ca;
 use crate::intercept::leaf::LeafCache;
 use crate::intercept::rejections::CertificateRejections;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::pulls::Pulls;
+use crate::pull_log::Pulls;
 use crate::s3::{Grants, Readers};
-use crate::serve::sha512::CorruptBlobs;
+use crate::serve::bad_sha512_copies::CorruptBlobs;
 use crate::serve::shared_image::Layout;
 use crate::setup_warnings::SetupCheckState;
 use crate::stats::Stats;
 use crate::tools::{ServerIndex, StoreUrl, Tools};
-use crate::usage::Accounts;
+use crate::user_accounting::Accounts;
 
 /// How long a client may try to resume a response that was aborted for its wrong bytes.
 const SPOILT_TTL: Duration = Duration::from_mins(10);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_content::registry::ContentPath;
 use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
-use dfnode_content::upstream::hosts::{Hosts, IsRegistry};
+use dfnode_content::upstream::known_hosts::{Hosts, IsRegistry};
 use dfnode_content::upstream::tokens::{Tokens, is_same_domain, realm_of};
 use dfnode_content::upstream::{body, strip, url_of};
 use dfnode_http::Body;
@@ -28,7 +28,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use url::Url;
 
-use crate::accept::exchange::is_for;
+use crate::accept::routing::is_for;
 use crate::accept::{mirror, server};
 use crate::bypass::check_for_content;
 use crate::config::{Rule, Timeouts};

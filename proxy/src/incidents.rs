@@ -1,10 +1,10 @@
 //! Tells the node when pulls fail and when they work again, for the list of problems.
 
 use dfnode_content::registry::ContentPath;
-use dfnode_content::upstream::hosts::IsRegistry;
+use dfnode_content::upstream::known_hosts::IsRegistry;
 use dfnode_content::upstream::{Client, UpstreamError, is_unavailable};
 use dfnode_http::Body;
-use dfnode_node::hooks::Incident;
+use dfnode_node::internal_api::Incident;
 use hyper::{Method, Request, Response, StatusCode};
 
 use crate::error_response::is_left_to_the_client;

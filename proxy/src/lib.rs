@@ -10,9 +10,10 @@
 //! - `serve` has a handler for each kind of request, and fails over from the node to the upstream.
 //! - `hub` and `s3` serve the clients of model hubs and stores. `tools` says which servers those are, and what a package is.
 //! - `context` is the context that all handlers use. It asks upstreams and registries through `dfnode-content`.
-//! - `bypass` counts what is relayed or tunnelled, by its reason, and `pulls` records which engines use the proxy; `survey` tells both.
+//! - `bypass` counts what is relayed or tunnelled, by its reason, and `pull_log` records which engines use the proxy;
+//!   `pull_reports` tells both.
 //! - `setup_warnings` keeps that list true while the operator installs the certificate authority and restarts the engines.
-//! - `usage` counts the bytes of each local user, for `dfnode exec`.
+//! - `user_accounting` counts the bytes of each local user, for `dfnode exec`.
 //! - `drain` finds a moment at which the proxy can close without breaking a download.
 
 mod accept;
@@ -28,28 +29,28 @@ mod incidents;
 mod intercept;
 mod ops;
 mod proxy;
-mod pulls;
+mod pull_log;
+mod pull_reports;
 mod s3;
 mod serve;
 mod setup_warnings;
 mod stats;
-mod survey;
 mod tools;
-mod usage;
+mod user_accounting;
 
 /// The name of [`Timeouts`] in the first release.
 pub use config::Timeouts as Patience;
 pub use config::{Config, PROXY_PORT, ParseRuleError, Rule, Timeouts};
-pub use dfnode_content::registry::images::{ImagePart, ListImageParts};
+pub use dfnode_content::registry::image_notes::{ImagePart, ListImageParts};
 pub use dfnode_content::upstream::{ListUnshared, Unshared};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use intercept::ca::{Ca, CaError, is_own_certificate};
 pub use proxy::{Proxy, StartError};
-pub use pulls::PullRecord;
+pub use pull_log::PullRecord;
+pub use pull_reports::{HostPulls, ShowPulls, SurveyPulls, answer_without_proxy};
 pub use serve::test_image::{TEST_REGISTRY, test_image_name};
-pub use survey::{HostPulls, ShowPulls, SurveyPulls, answer_without_proxy};
 pub use tools::view::{ShowTools, StoreView, ToolsView};
 pub use tools::{HUB_PATH, HubUrl, MODELSCOPE_PATH, ParseServerError, StoreUrl, Tools};
-pub use usage::{Passed, ShowUsage, Usage};
+pub use user_accounting::{Passed, ShowUsage, Usage};
 
 use dfnode_node::outbound::origin;

@@ -2,9 +2,9 @@
 
 use dfnode_node::ops::Survey;
 
-use crate::survey::{HostPulls, MemberPulls, ShowPulls, SurveyPulls};
+use crate::pull_reports::{HostPulls, MemberPulls, ShowPulls, SurveyPulls};
 use crate::tools::view::{ShowTools, ToolsView};
-use crate::usage::{ShowUsage, Usage};
+use crate::user_accounting::{ShowUsage, Usage};
 
 dfnode_node::operations! {
     "proxy-tools":  ShowTools   => ToolsView,         Use;

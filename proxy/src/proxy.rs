@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::registry::Base;
-use dfnode_content::registry::images::{ImagePart, ListImageParts};
+use dfnode_content::registry::image_notes::{ImagePart, ListImageParts};
 use dfnode_node::Handle;
 use dfnode_node::checkup::ProxyState;
 use dfnode_node::outbound::{Allowlist, HostPattern, TrustError, keep_alive};
@@ -15,13 +15,13 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::accept::entry;
+use crate::accept::dispatch;
 use crate::config::Config;
 use crate::context::{CurrentContext, ProxyContext};
 use crate::drain::Drain;
 use crate::intercept::ca::{Ca, CaError};
 use crate::tools::{self, Tools, own_address};
-use crate::{survey, usage};
+use crate::{pull_reports, user_accounting};
 
 /// Delay after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -104,8 +104,8 @@ fn state(shared: &ProxyContext) -> ProxyState {
 fn offer_views(shared: &Arc<ProxyContext>) {
     let stats = Arc::clone(&shared.stats);
     shared.node.show_metrics(move || stats.rows());
-    survey::answer_for(shared);
-    usage::answer_for(&shared.node, Arc::clone(&shared.accounts));
+    pull_reports::answer_for(shared);
+    user_accounting::answer_for(&shared.node, Arc::clone(&shared.accounts));
     tools::view::answer_for(shared);
     let node = Arc::downgrade(shared);
     shared.node.offer(move |_, _: ListImageParts| {
@@ -348,7 +348,7 @@ async fn accept(shared: Arc<ProxyContext>, listener: TcpListener) {
                 keep_alive(&stream);
                 let own = Arc::clone(&shared);
                 shared.spawn(async move {
-                    entry::serve_connection(&own, stream).await;
+                    dispatch::serve_connection(&own, stream).await;
                     drop(permit);
                 });
             }

@@ -25,11 +25,12 @@
 //! first 16 ranks knows only those and K others, and messages are not encoded; a test shows that this changes the time by
 //! under 1 %, and the control traffic by under a tenth.
 
+mod bandwidth_sharing;
 mod case;
 mod catalogue;
+mod cluster_overview;
 mod day;
 mod event_queue;
-mod links;
 mod node;
 mod overload;
 #[cfg(feature = "plots")]
@@ -39,12 +40,12 @@ mod record;
 mod report;
 mod rollout;
 mod scenario;
-mod signatures;
-mod view;
+mod signature_cache;
 mod world;
 
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
+pub use cluster_overview::{ViewReport, run_view};
 pub use day::{BusyReport, DayParams, DayProgress, DayReport, Snapshot, run_busy, run_day};
 pub use overload::{CheckedFigure, Overload};
 #[cfg(feature = "plots")]
@@ -57,5 +58,4 @@ pub use rollout::{
     run_rollout,
 };
 pub use scenario::{Fault, FaultTrigger, Membership, Scenario, SourceKind, Zones};
-pub use view::{ViewReport, run_view};
 pub use world::{Progress, run, run_with_progress};

@@ -12,11 +12,11 @@ use cap::Cap;
 use clap::{Parser, Subcommand};
 use mimalloc::MiMalloc;
 
+use crate::command::churn_cost::JoinArgs;
 use crate::command::day::DayArgs;
 use crate::command::events::EventsArgs;
 use crate::command::flash_crowd::FlashCrowd;
 use crate::command::growth::Growth;
-use crate::command::join::JoinArgs;
 use crate::command::overload::OverloadArgs;
 use crate::command::preheat::PreheatArgs;
 use crate::command::record::RecordArgs;

@@ -6,7 +6,7 @@ use dfnode_gossip::{Gossip, Member, Now, PeerId};
 use dfnode_tracker::{BlockIndex, LocalTracker};
 use ed25519_dalek::SigningKey;
 
-use crate::links::FlowId;
+use crate::bandwidth_sharing::FlowId;
 
 /// Models a block's bytes by their source revision and whether a liar corrupted them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -36,7 +36,7 @@ pub mod wire;
 pub use back_to_source::budget::BackToSource;
 #[doc(hidden)]
 pub use back_to_source::races::RaceMessage;
-pub use file::blocks::BlockSet;
+pub use file::block_set::BlockSet;
 pub use file::digest_ledger::{Verify, verify_signature};
 pub use file::ids::{
     BlockDigest, BlockIndex, Digest, DigestTag, ParseDigestError, PieceIndex, Selector, TaskId,
@@ -45,12 +45,12 @@ pub use file::ids::{
 pub use file::layout::{
     Layout, MAX_BLOCK_BYTES, MAX_BLOCKS, MAX_PIECE_BYTES, MAX_SMALL_FILE_BYTES, MIN_BLOCK_BYTES,
 };
+#[doc(hidden)]
+pub use file::memory_window::Availability;
 pub use file::meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use file::signed_url::Signature;
 pub use file::version_rule::{Need, Ruling};
 pub use file::wanted_ranges::Part;
-#[doc(hidden)]
-pub use file::window::Availability;
 pub use load::priority::Priority;
 pub use local::{
     Config, Footprint, LinkState, LocalTracker, MemberChange, PROBATION, TaskView, Violation,

@@ -6,7 +6,7 @@
 //! block 2³²−1: the content, then a `Batches` message. The node opens a session after `Decline` or a failed check, if that
 //! peer has paused or is gone, and after `MAX_FILE_WAIT`.
 //!
-//! A crowd passes the file down a tree (`coordinator/relays.rs`). A node offers to be part of it by an even request id in
+//! A crowd passes the file down a tree (`coordinator/relay_tree.rs`). A node offers to be part of it by an even request id in
 //! its `Register`, and the coordinator then names its supplier twice. Only such a node, and the reader, let peers wait for
 //! a file that has yet to come, so no two hosts wait for each other. Releases up to 0.4.0 use odd ids and name no peer twice.
 

@@ -1,7 +1,7 @@
 //! The state of one local source read: its progress, unsigned digests and report timer.
 //!
 //! Readers sign their blocks every `SIGN_BLOCKS` or `SIGN_DELAY`, and send `Batches` and `Have`. Among many reads, one
-//! without neighbours waits for `SIGN_BLOCKS`. Both grow while blocks travel in runs (`session/runs.rs`).
+//! without neighbours waits for `SIGN_BLOCKS`. Both grow while blocks travel in runs (`session/block_batches.rs`).
 
 use std::ops::Range;
 use std::time::Duration;

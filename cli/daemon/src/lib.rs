@@ -1,7 +1,7 @@
 //! The daemon: a node, its proxy and its steering, with their settings.
 //!
 //! - [`settings`] has the table of settings. [`config`] merges flags, variables, the file and the cluster's settings.
-//! - [`start`] turns the result into the configurations of the libraries, and [`check`] finds its mistakes.
+//! - [`node_config`] turns the result into the configurations of the libraries, and [`config_check`] finds its mistakes.
 //! - [`run()`] is `dfnode run`. [`Daemon`] is the same for a process that has several. [`reload`] applies changes.
 //!
 //! This crate is internal to dfnode and has no stable interface.
@@ -11,13 +11,14 @@
     reason = "every error is a message for the user"
 )]
 
-pub mod check;
+pub mod cloned_identity;
 pub mod config;
+pub mod config_check;
 pub mod exit;
-pub mod identity;
 pub mod key;
 pub mod kubernetes;
 pub mod log;
+pub mod node_config;
 mod node_labels;
 mod process;
 pub mod reload;
@@ -25,10 +26,9 @@ mod run;
 mod services;
 pub mod settings;
 pub mod signals;
-pub mod start;
 mod systemd;
 pub mod text_file;
-pub mod threads;
 mod traces;
+pub mod worker_threads;
 
 pub use run::{Daemon, run};

@@ -1,14 +1,14 @@
 //! `dfnode reload` and `SIGHUP`: the daemon reads its configuration file again and applies the live settings.
 
-mod running;
+mod active_settings;
 
 use dfnode_node::Handle;
 use dfnode_node::ops::OpError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::running::Changes;
-pub(crate) use self::running::Running;
+pub use self::active_settings::Changes;
+pub(crate) use self::active_settings::Running;
 
 /// What a reload has changed, or why it has changed nothing.
 pub(crate) type Outcome = Result<Changes, String>;

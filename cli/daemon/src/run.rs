@@ -25,15 +25,15 @@ use tracing::{info, warn};
 use crate::config::{Flags, SYSTEM_DATA, Settings, absolute, fallback_folders, temporary_folders};
 use crate::exit::{Exit, ExitError};
 use crate::key::{self, KeySource};
+use crate::node_config::{
+    apply_live, is_folder_in_use, make_folder, name_owner, node_config, start_options,
+};
 use crate::node_labels::NodeLabels;
 use crate::process::Process;
 use crate::reload::{self, Running};
 use crate::services::{Services, ServicesConfig};
 use crate::settings::DRAIN_TIMEOUT;
-use crate::start::{
-    apply_live, is_folder_in_use, make_folder, name_owner, node_config, start_options,
-};
-use crate::{identity, log, signals};
+use crate::{cloned_identity, log, signals};
 
 /// The retry interval while another node is releasing the data folder.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -258,7 +258,7 @@ async fn run_until_stopped(
             services.steering.stop().await;
             return Ok(Some(Exit::Ok));
         }
-        () = identity::renewed(&handle, &data, &state.is_renewed) => true,
+        () = cloned_identity::renewed(&handle, &data, &state.is_renewed) => true,
         () = state.labels.follow(&handle, services.steering.node_labels()) => true,
         never = serve_reloads(&handle, &mut services, running, process) => match never {},
     };

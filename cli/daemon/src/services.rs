@@ -11,8 +11,8 @@ use tracing::{info, warn};
 
 use crate::config::{Settings, cluster};
 use crate::exit::{Exit, ExitError};
+use crate::node_config::{proxy_config, system_name};
 use crate::settings::StatusAddr;
-use crate::start::{proxy_config, system_name};
 
 /// What runs beside the node.
 #[derive(Debug)]

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::containerd::layers;
+use crate::containerd::layer_access;
 use crate::engine::{self, Engine, HOSTS_FILE, Mode};
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::inspect::HostInspector;
 use crate::journal::Journal;
-use crate::service::Service;
+use crate::service_unit::Service;
 use crate::trust::{self, IsOwn};
 
 /// Configures an engine. `authority` returns the certificate of the node's authority, if the engine must trust it.
@@ -62,13 +62,13 @@ pub fn undo(host: &Host, engine: Engine, hosts_dir: Option<&Path>) -> anyhow::Re
     }
     let has_layers = restored
         .iter()
-        .any(|path| path == Path::new(layers::DROP_IN));
-    restored.retain(|path| path != Path::new(layers::DROP_IN) && !path.ends_with(HOSTS_FILE));
+        .any(|path| path == Path::new(layer_access::DROP_IN));
+    restored.retain(|path| path != Path::new(layer_access::DROP_IN) && !path.ends_with(HOSTS_FILE));
     let mut steps = Vec::new();
     if engine != Engine::Podman && !restored.is_empty() {
         steps.push(Service::load(host, engine::name(engine)).restart());
     }
-    steps.extend(has_layers.then(|| layers::RESTART.to_owned()));
+    steps.extend(has_layers.then(|| layer_access::RESTART.to_owned()));
     Ok(if steps.is_empty() {
         "There is nothing to restart.".to_owned()
     } else {

@@ -7,9 +7,9 @@
 //!   then added to the end of each list of mirrors, and to `"*"`.
 
 mod config;
-mod endpoints;
 mod installation;
-pub(crate) mod layers;
+pub(crate) mod layer_access;
+mod legacy_registries;
 mod planner;
 
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use self::installation::{Installation, SNAP_DATA};
 use self::planner::Planner;
 use crate::engine::{CONTAINERD_HOSTS_DIR, DOCKER_HOSTS_DIR, Engine, Mode};
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::hosts_dir::HostsDir;
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::proxy_mode;
@@ -60,7 +60,7 @@ pub(crate) fn plans(context: &PlanInput<'_>, mode: Mode) -> Result<Vec<Plan>, Fi
     };
     let mut plans = all.iter().map(plan).collect::<Result<Vec<_>, Finding>>()?;
     if let Some(last) = plans.last_mut() {
-        layers::plan(context, last);
+        layer_access::plan(context, last);
     }
     Ok(plans)
 }

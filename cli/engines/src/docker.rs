@@ -9,7 +9,7 @@ use serde_json::Value;
 use self::settings::{COMMAND_LINE, DockerSettings, PROXIES};
 use crate::engine::{DEFAULT_HOSTS, DOCKER_HOSTS_DIR, Engine, HOSTS_FILE, Mode};
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::hosts_dir::HostsDir;
 use crate::hosts_file::{UnservedReason, is_registry, server_name};
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 
 use dfnode_base::IMAGE_REGISTRY;
 
-use crate::authorities;
 use crate::engine::{DEFAULT_HOSTS, HOSTS_FILE, MARK};
 use crate::finding::Finding;
-use crate::host::{Host, file_name};
+use crate::host_files::{Host, file_name};
 use crate::hosts_file::{HostsFile, Route, is_registry, server_name};
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
+use crate::registry_certificates;
 
 /// The folders that an engine reads.
 #[derive(Default)]
@@ -121,7 +121,7 @@ impl HostsDir {
             .ok();
         if let Some(route) = &route {
             for (server, files) in &route.trust {
-                authorities::share(context, plan, registry, server.as_deref(), files);
+                registry_certificates::share(context, plan, registry, server.as_deref(), files);
             }
             if let Some(program) = generator(host, &path) {
                 let step = generated(context, plan, &file, route, program, registry, &path);

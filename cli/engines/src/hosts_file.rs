@@ -12,10 +12,10 @@ use self::entry::Entry;
 pub(crate) use self::entry::{is_loopback, is_plain_http, is_registry, server_name};
 use self::node_table::{MIRROR_HEADER, NodeTable, REGISTRY_HEADER};
 pub(crate) use self::route::{Route, UnservedReason};
-use crate::documents::{self, entries};
+use crate::config_formats::{self, entries};
 use crate::engine::HOSTS_FILE;
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::plan::PlanInput;
 
 /// The settings in one registry's folder.
@@ -28,7 +28,7 @@ impl HostsFile {
     /// Reads a folder. Its certificate files count only without a `hosts.toml`, so they become settings.
     pub(crate) fn load(host: &Host, folder: &Path) -> Result<Self, Finding> {
         let path = folder.join(HOSTS_FILE);
-        let mut document = documents::toml(&path, &host.read(&path)?.unwrap_or_default())?;
+        let mut document = config_formats::toml(&path, &host.read(&path)?.unwrap_or_default())?;
         let name = |path: &PathBuf| path.display().to_string();
         let pair = |certificate: &PathBuf| -> Array {
             let key = Some(certificate.with_extension("key")).filter(|key| host.has(key));
@@ -66,7 +66,7 @@ impl HostsFile {
         }
         let path = self.folder.join(HOSTS_FILE);
         for (key, value) in settings {
-            documents::set(&path, &mut self.document, &["host", url, key], value)?;
+            config_formats::set(&path, &mut self.document, &["host", url, key], value)?;
         }
         Ok(())
     }

@@ -7,10 +7,10 @@ use clap::ValueEnum as _;
 
 use crate::engine::{DOCKER_SETTINGS, Engine, Mode, drop_in, name};
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::journal::Journal;
 use crate::plan::{AffectedPulls, Plan, PlanInput};
-use crate::{containerd, docker, podman, proxy_mode, report, usage};
+use crate::{containerd, docker, engine_in_use, podman, proxy_mode, report};
 
 /// The remedy for an engine whose files are right, but that lacks trust. It assumes the service's data folder.
 pub const INSTALL_AUTHORITY: &str = "run `sudo dfnode ca install`, then restart the engines";
@@ -121,7 +121,7 @@ fn summarize(survey: &HostInspector, engine: Engine, plan: Plan) -> EngineReport
         has_exceptions: plan.misses(AffectedPulls::Some) || plan.misses(AffectedPulls::Reload),
         name: plan.name,
         only: plan.only,
-        unused: usage::why_unused(&survey.host, engine).filter(|_| !is_set_up),
+        unused: engine_in_use::why_unused(&survey.host, engine).filter(|_| !is_set_up),
         socket: plan.socket,
         has_cri: plan.has_cri,
         hosts_dir: plan.hosts_dir,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{self, CONTAINERD_HOSTS_DIR, DEFAULT_HOSTS, Engine, HOSTS_FILE, MARK};
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::{hosts_file, revert};
 
 /// Holds one folder for each journal. It is outside the data folder, because the node's user may write there.

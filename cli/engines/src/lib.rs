@@ -6,32 +6,32 @@
 //! out through a journal. No engine is restarted, because that can stop containers.
 
 pub mod apply;
-mod authorities;
+mod config_formats;
 mod containerd;
 mod cri;
 mod docker;
-mod documents;
 pub mod engine;
+mod engine_in_use;
 mod finding;
-mod host;
+mod host_files;
 mod hosts_dir;
 mod hosts_file;
 pub mod inspect;
 mod journal;
 mod plan;
 mod podman;
-pub mod probe;
 mod process;
 mod proxy_mode;
-pub mod pull;
+pub mod proxy_probe;
 mod registries_conf;
+mod registry_certificates;
 pub mod report;
 mod revert;
-mod service;
+mod service_unit;
+pub mod test_pull;
 pub mod trust;
-mod usage;
 mod variables;
 
 pub use finding::Finding;
-pub use host::Host;
+pub use host_files::Host;
 pub use plan::Plan;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::Mode;
 use crate::finding::Finding;
-use crate::host::Host;
-use crate::pull::PullOutcome;
+use crate::host_files::Host;
+use crate::test_pull::PullOutcome;
 
 /// The input of every engine's planner.
 pub(crate) struct PlanInput<'a> {

@@ -3,7 +3,7 @@
 //! They take variables from `engine.env` in `containers.conf`. The last file with that key replaces the whole list,
 //! and a variable that the user already has stays as it is.
 
-mod build;
+mod container_env;
 mod drop_in;
 mod settings;
 
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use self::settings::{ENV, SYSTEM, Settings};
 use crate::engine::{self, Engine, Mode};
 use crate::finding::Finding;
-use crate::host::{Host, file_name};
+use crate::host_files::{Host, file_name};
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::variables::Variables;
 use crate::{proxy_mode, registries_conf, trust};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::host::{Host, file_name};
+use crate::host_files::{Host, file_name};
 use crate::variables::Variables;
 
 /// The unit of times in `/proc`.

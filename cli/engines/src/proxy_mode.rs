@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::{Engine, MARK, Mode, drop_in};
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::process::{Process, flag};
 use crate::registries_conf;
-use crate::service::Service;
+use crate::service_unit::Service;
 use crate::trust::{self, Store};
 use crate::variables::{VariableValue, Variables};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use toml::{Table, Value};
 
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::hosts_file::is_loopback;
 use crate::plan::{AffectedPulls, Plan};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 use toml_edit::{Item, TableLike};
 
-use crate::documents;
+use crate::config_formats;
 use crate::engine::MARK;
 use crate::finding::Finding;
 
@@ -23,12 +23,12 @@ pub(crate) fn edited(
     let extension = path.extension().unwrap_or_default();
     let is_podmans = extension == "conf" && path.starts_with("/etc/containers");
     let text = if extension == "json" {
-        let parse = |text| documents::json(path, text);
+        let parse = |text| config_formats::json(path, text);
         let mut current = parse(current)?;
         json(&mut current, &parse(old)?, &parse(after)?);
         format!("{current:#}\n")
     } else if extension == "toml" || is_podmans {
-        let parse = |text| documents::toml(path, text);
+        let parse = |text| config_formats::toml(path, text);
         let (mut current, mut after) = (parse(current)?, parse(after)?);
         // The settings that were added to a new file depend on its version.
         after.remove("version");
@@ -90,7 +90,10 @@ fn toml(current: &mut dyn TableLike, before: Option<&Item>, after: &dyn TableLik
             }
             true
         } else if let Some(items) = item.as_array_mut() {
-            let (old, written) = (documents::strings(old), documents::strings(Some(written)));
+            let (old, written) = (
+                config_formats::strings(old),
+                config_formats::strings(Some(written)),
+            );
             items.retain(|item| {
                 item.as_str()
                     .is_none_or(|item| old.contains(&item) || !written.contains(&item))

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use crate::engine::{Engine, drop_in};
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::journal::Journal;
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 use anyhow::anyhow;
-use dfnode_content::replacement::copy_permissions;
+use dfnode_content::overwrite_check::copy_permissions;
 use dfnode_node::{folder, trusted_path};
 use tempfile::NamedTempFile;
 

@@ -23,7 +23,7 @@ use super::mounts::{self, MountState};
 use super::request;
 use crate::args::CsiArgs;
 use crate::client;
-use crate::data_dir::DataDir;
+use crate::find_node::DataDir;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
 /// How long a volume is kept whose mount point has lost its mount. After a reboot, the kubelet may ask for it again.

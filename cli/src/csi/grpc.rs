@@ -16,7 +16,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::net::UnixStream;
 use tracing::debug;
 
-use super::authority::{self, MAX_FRAME_BYTES};
+use super::http2_authority::{self, MAX_FRAME_BYTES};
 
 /// The limit on a request. Kubernetes limits a Secret to half of it.
 const MAX_REQUEST_BYTES: usize = 2 * 1024 * 1024;
@@ -73,7 +73,7 @@ pub(super) async fn serve(stream: UnixStream, answer: Arc<Answer>) {
         .max_frame_size(MAX_FRAME_BYTES)
         .serve_connection(TokioIo::new(tokio::io::join(mended, to_client)), service);
     tokio::select! {
-        _ = authority::relay(from_client, to_server) => {}
+        _ = http2_authority::relay(from_client, to_server) => {}
         outcome = serving => debug!(?outcome, "closed a connection of the kubelet"),
     }
 }

@@ -22,8 +22,8 @@ use url::Url;
 
 use crate::args::{DataDirArgs, KeyArg};
 use crate::client::DaemonClient;
-use crate::data_dir::DataDir;
 use crate::exit::{Exit, ExitError};
+use crate::find_node::DataDir;
 
 /// The hosts' names and labels. The first serves the console.
 const HOSTS: [(&str, &str); 6] = [

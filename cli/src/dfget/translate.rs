@@ -12,7 +12,7 @@ use super::command_line::{CommandLine, assignment};
 use super::stores;
 use crate::args::{Cli, GetArgs, LogArgs, ignore_empty_variables, leaf};
 use crate::exit::ExitError;
-use crate::get::folder::batch::{DfgetOptions, is_batch};
+use crate::get::folder::parallel_downloads::{DfgetOptions, is_batch};
 use crate::value_parsers::source_url;
 
 /// The flags that select a folder's files.

@@ -8,7 +8,7 @@ use dfnode_node::checkup::Checkup;
 use dfnode_view::problems::ProblemKind;
 use indicatif::HumanDuration;
 
-use super::page::{Check, count, list};
+use super::report::{Check, count, list};
 
 const TOPIC: &str = "clock";
 /// Synchronized clocks differ by far less than this. A registry's token may be valid for only a minute.

@@ -5,7 +5,7 @@ use dfnode_node::checkup::{Checkup, Host, Relation};
 use dfnode_node::transport::Reach;
 use indicatif::HumanDuration;
 
-use super::page::{Check, count, list};
+use super::report::{Check, count, list};
 
 const TOPIC: &str = "cluster";
 

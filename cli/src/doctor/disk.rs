@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use dfnode_cluster::problems::{KUBELET_PERCENT, platform};
-use dfnode_daemon::start::store_config;
+use dfnode_daemon::node_config::store_config;
 use dfnode_node::checkup::Disk;
 use dfnode_node::store::{StoreConfig, disk_bytes};
 use dfnode_view::problems::ProblemKind;
@@ -13,7 +13,7 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 use super::node::ExaminedNode;
-use super::page::Check;
+use super::report::Check;
 use crate::config::absolute;
 
 const TOPIC: &str = "disk";

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use dfnode_engines::engine::{self, Engine, Mode};
 use dfnode_engines::inspect::{self, EngineReport, HostInspector};
-use dfnode_engines::pull::{PullOutcome, Puller};
+use dfnode_engines::test_pull::{PullOutcome, Puller};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use futures::future::join_all;
 
 use super::node::ExaminedNode;
-use super::page::Check;
+use super::report::Check;
 use crate::args::DoctorArgs;
 
 /// Reads the configuration of this host's engines, or of those under `root`.
@@ -54,7 +54,7 @@ pub(super) async fn check(
         (None, None) => Err("no node serves the test image"),
         (Some((status, _)), None) => Ok(status.peer.as_str()),
     };
-    let install = super::authority::install_step(subject);
+    let install = super::proxy_ca::install_step(subject);
     let checks = join_all(
         reports
             .iter()

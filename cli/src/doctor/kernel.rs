@@ -5,7 +5,7 @@ use dfnode_node::checkup::{Checkup, KernelLimits, NeighbourTable};
 use indicatif::BinaryBytes;
 
 use super::node::restart;
-use super::page::{Check, count};
+use super::report::{Check, count};
 
 const TOPIC: &str = "kernel";
 /// The room that one packet takes in a socket's buffer. In a rollout all members send one to a coordinator at once.

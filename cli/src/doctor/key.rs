@@ -14,7 +14,7 @@ use dfnode_view::problems::ProblemKind;
 
 use super::cluster::hosts;
 use super::node::ExaminedNode;
-use super::page::Check;
+use super::report::Check;
 use crate::config::absolute;
 
 const TOPIC: &str = "key";

@@ -6,7 +6,7 @@ use dfnode_engines::inspect::EngineReport;
 use dfnode_node::limits::ByteSize;
 use dfnode_node::ops::Layers;
 
-use super::page::{Check, count};
+use super::report::{Check, count};
 
 const TOPIC: &str = "layers";
 

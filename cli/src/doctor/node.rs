@@ -23,11 +23,11 @@ use indicatif::HumanDuration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::page::{Check, list};
+use super::report::{Check, list};
 use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
-use crate::data_dir::{DataDir, NodeSearch};
 use crate::exit::ExitError;
+use crate::find_node::{DataDir, NodeSearch};
 use crate::problems;
 
 const TOPIC: &str = "node";
@@ -103,7 +103,7 @@ impl ExaminedNode {
                     subject
                         .settings
                         .iter()
-                        .flat_map(dfnode_daemon::check::faults),
+                        .flat_map(dfnode_daemon::config_check::faults),
                 );
                 absent(missed)
             }

@@ -11,7 +11,7 @@ use dfnode_view::hosts::Host;
 use dfnode_view::problems::{Problem, ProblemKind};
 use indicatif::HumanDuration;
 
-use super::page::{Check, list};
+use super::report::{Check, list};
 use crate::args::DoctorArgs;
 use crate::client::DaemonClient;
 use crate::exit::ExitError;

@@ -4,7 +4,7 @@ use anyhow::anyhow;
 use dfnode_node::outbound::origin::Authority;
 
 use super::variables::{EnvPlan, Variable};
-use super::{ask_node, bundle};
+use super::{ask_node, ca_bundle};
 use crate::args::{EnvArgs, EnvFormat};
 use crate::exit::{Exit, ExitError};
 use crate::print;
@@ -13,7 +13,7 @@ use crate::print;
 const POD_ADDRESS: &str = "dfnode-proxy.kube-system:65003";
 
 pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, ExitError> {
-    bundle::hide_copied_secrets();
+    ca_bundle::hide_copied_secrets();
     let is_container = matches!(args.format, EnvFormat::Dockerfile | EnvFormat::Pod);
     if !is_container && (args.address.is_some() || args.bundle.is_some()) {
         return Err(ExitError::usage(
@@ -42,7 +42,7 @@ pub(crate) async fn command(args: &EnvArgs) -> Result<Exit, ExitError> {
             let authority = node().await?.authority;
             let authority =
                 authority.ok_or_else(|| ExitError::new(Exit::Other, anyhow!(missing)))?;
-            return print::text(&bundle::joined(&bundle::system_roots(), &authority));
+            return print::text(&ca_bundle::joined(&ca_bundle::system_roots(), &authority));
         }
         (EnvFormat::Shell, _) => {
             let view = ask_node(&args.data_dir, None).await;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use dfnode_proxy::{HUB_PATH, MODELSCOPE_PATH, ToolsView};
 use url::Url;
 
-use super::bundle;
+use super::ca_bundle;
 
 /// A name and its value.
 pub(crate) type Variable = (&'static str, String);
@@ -157,20 +157,24 @@ fn exceptions(node: &str) -> String {
 /// The variables that make programs trust `authority` besides what they trust now.
 fn trust(authority: &str) -> Result<Vec<Variable>, String> {
     let save = |text: &str, ending| {
-        bundle::save(text, ending).map_err(|error| format!("cannot save the certificates: {error}"))
+        ca_bundle::save(text, ending)
+            .map_err(|error| format!("cannot save the certificates: {error}"))
     };
-    let roots = bundle::system_roots();
+    let roots = ca_bundle::system_roots();
     if roots.is_empty() {
         // A bundle of the authority alone would replace the certificates that programs bring.
         return Err("this system has no certificates; install `ca-certificates`".to_owned());
     }
-    let (usual, mut variables) = (save(&bundle::joined(&roots, authority), "pem")?, Vec::new());
+    let (usual, mut variables) = (
+        save(&ca_bundle::joined(&roots, authority), "pem")?,
+        Vec::new(),
+    );
     for name in BUNDLES {
         // `SSL_CERT_FILE` is a part of the system's certificates.
         match own(name).filter(|_| name != BUNDLES[0]).map(fs::read) {
             None => variables.push((name, usual.clone())),
             Some(Ok(own)) => {
-                let text = bundle::joined(&bundle::public_part(&own), authority);
+                let text = ca_bundle::joined(&ca_bundle::public_part(&own), authority);
                 variables.push((name, save(&text, "pem")?));
             }
             // The value is a folder, or a word such as `false`.
@@ -179,7 +183,7 @@ fn trust(authority: &str) -> Result<Vec<Variable>, String> {
     }
     // apt has no variable for certificates, but one for a further file of settings.
     let theirs = std::env::var_os("APT_CONFIG").map(PathBuf::from);
-    if let Some(apt) = bundle::apt_settings(theirs.as_deref(), &usual) {
+    if let Some(apt) = ca_bundle::apt_settings(theirs.as_deref(), &usual) {
         variables.push(("APT_CONFIG", save(&apt, "conf")?));
     }
     Ok(variables)

@@ -1,6 +1,6 @@
 //! Downloads one file.
 
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_source::share::Address;
 use url::Url;
 

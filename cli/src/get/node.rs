@@ -33,8 +33,8 @@ use self::embedded::{Embedded, EmbeddedError, cluster_flags};
 use self::idle_connections::IdleConnections;
 use crate::args::EmbeddedArgs;
 use crate::config::temporary_folders;
-use crate::data_dir::{DataDir, NodeSearch, connect_if_trusted};
 use crate::exit::{Exit, ExitError};
+use crate::find_node::{DataDir, NodeSearch, connect_if_trusted};
 
 /// The retry interval while a node is starting or stopping.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);

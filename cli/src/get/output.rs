@@ -6,16 +6,16 @@
 //! The file system is asked once what it can do (`node/content/src/fs_capabilities.rs`), and the way of writing follows from
 //! its answers. `lock` lets one command at a time write.
 
-mod basics;
+mod common;
 mod copy;
 pub(super) mod default_name;
 mod draft;
-mod final_name;
-mod hidden;
-mod leftover;
+mod hidden_temp_files;
+mod in_place_file;
+mod interrupted_draft;
 mod lock;
 mod pipe_reader;
-mod strays;
+mod stale_drafts;
 mod stream;
 pub(super) mod symlinks;
 pub(super) mod up_to_date;
@@ -28,22 +28,22 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dfnode_content::destination::{Destination, HeldPath, real};
+use dfnode_content::download_stamp::Stamp;
 use dfnode_content::fs_capabilities::FsCapabilities;
-use dfnode_content::replacement;
+use dfnode_content::overwrite_check;
+use dfnode_content::safe_output_path::{Destination, HeldPath, real};
 use dfnode_content::share::Unpacker;
-use dfnode_content::stamp::Stamp;
 use dfnode_node::get::{GetProgress, GetSummary, Started};
 use tokio_util::sync::CancellationToken;
 
-use basics::QUICK_BYTES;
-pub(super) use basics::folder_of;
+use common::QUICK_BYTES;
+pub(super) use common::folder_of;
 use draft::Draft;
-use leftover::Leftover;
+use interrupted_draft::Leftover;
 use lock::MAX_UNLOCKED_BYTES;
 pub(super) use lock::{Lock, LockOutcome, Waiter};
 pub(super) use pipe_reader::PipeReader;
-pub(super) use strays::remove_strays;
+pub(super) use stale_drafts::remove_strays;
 use stream::{Stream, StreamError};
 
 use crate::exit::ExitError;
@@ -120,13 +120,13 @@ impl Output {
             Ok(found) if found.is_dir() => return Err(failed(io::ErrorKind::IsADirectory.into())),
             Ok(found) if !found.is_file() => {
                 let target = symlinks::resolve(&path).map_err(failed)?;
-                replacement::check(&target, &found).map_err(failed)?;
+                overwrite_check::check(&target, &found).map_err(failed)?;
                 Sink::Stream(Box::new(Stream::open(&path, first).map_err(failed)?))
             }
             Ok(found) => {
                 // Replace the target of a symlink, not the link.
                 path = symlinks::resolve(&path).map_err(failed)?;
-                replacement::check(&path, &found).map_err(failed)?;
+                overwrite_check::check(&path, &found).map_err(failed)?;
                 Sink::File(None)
             }
             Err(_) if names_a_folder(&path) => {
@@ -163,7 +163,7 @@ impl Output {
         let path = held.path().to_owned();
         let checked = match fs::symlink_metadata(&path) {
             Ok(found) if found.is_dir() => Err(io::ErrorKind::IsADirectory.into()),
-            Ok(found) => replacement::check(&path, &found),
+            Ok(found) => overwrite_check::check(&path, &found),
             Err(_) => Ok(()),
         };
         checked.map_err(|source| cannot_write(&path, source))?;

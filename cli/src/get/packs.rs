@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
+use dfnode_content::download_stamp::Stamp;
 use dfnode_content::moved;
-use dfnode_content::stamp::Stamp;
 use dfnode_node::get::{Fetch, GetEvent, GetSummary, Started};
 use dfnode_node::ops::TakesPacks;
 use dfnode_source::pack::{self, MAX_FAILURES_IN_A_ROW, MIN_FILES, PackedFile, WORTH_ONE_IN};
@@ -24,7 +24,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use self::piped::PipedPack;
 use self::slice::PackSlice;
 use super::context::CommandContext;
-use super::folder::item::trust_listing;
+use super::folder::file_download::trust_listing;
 use super::folder::plan::{Item, Plan, lasting_name};
 use super::node::{ActiveDownload, DownloadError};
 use super::output::up_to_date::ExpectedContent;

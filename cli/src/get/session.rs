@@ -1,9 +1,9 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
-mod checks;
+mod from_pack;
 mod metadata_files;
-mod packed;
 mod resume;
+mod verification;
 mod write_lock;
 
 use std::fs::File;
@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::destination::{Destination, HeldPath};
+use dfnode_content::safe_output_path::{Destination, HeldPath};
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::control::ClientError;

@@ -1,8 +1,8 @@
 //! `dfnode get` of a share: finds the version that a name means, and downloads it.
 
 mod folder;
-mod named;
 mod owner;
+mod share_url;
 mod watch;
 
 use std::path::{Path, PathBuf};
@@ -11,14 +11,14 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_cluster::shares::{FindShare, ShareVersion};
 use dfnode_content::Target;
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_content::share::List;
 use dfnode_node::get::Fetch;
 use dfnode_source::share::{Address, Target as ShareTarget};
 use tokio::time::{Instant, sleep};
 use url::Url;
 
-use self::named::SharePath;
+use self::share_url::SharePath;
 use super::context::CommandContext;
 use super::file::one_file;
 use super::output::{default_name, is_stdout, names_a_folder};
@@ -53,7 +53,7 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, ExitError> {
         .output
         .clone()
         .unwrap_or_else(|| default_name::of_folder(url));
-    let readings = named::readings(url)?;
+    let readings = share_url::readings(url)?;
     if args.share.watch {
         let is_name = matches!(readings[0].share, ShareTarget::Name(_));
         if !is_name || is_stdout(&output) || args.folder.dry_run {
@@ -61,14 +61,14 @@ pub(super) async fn command(args: &GetArgs) -> Result<Exit, ExitError> {
         }
         return Box::pin(watch::run(args, url, &readings, &output)).await;
     }
-    let chosen = named::choose(args, &readings).await;
+    let chosen = share_url::choose(args, &readings).await;
     let outcome = Box::pin(once(args, &readings, chosen, output.clone())).await;
     if outcome.as_ref().is_err_and(|it| it.exit == Exit::NotFound) {
         // A name that was shared just now may not have reached this host. Looking it up waits for that.
         if *chosen != readings[0] {
             let _ = find(args, FindShare::Get(readings[0].share.clone())).await;
         }
-        let later = named::choose(args, &readings).await;
+        let later = share_url::choose(args, &readings).await;
         if later != chosen {
             return Box::pin(once(args, &readings, later, output)).await;
         }
@@ -91,7 +91,7 @@ async fn once(
                 .first()
                 .ok_or_else(|| anyhow!("the name has no version"))?;
             let owner = newest.owner.as_ref();
-            Box::pin(named::check_unambiguous(args, readings, named, owner)).await?;
+            Box::pin(share_url::check_unambiguous(args, readings, named, owner)).await?;
             Box::pin(download(args, newest.address, inside, &versions, output)).await
         }
         ShareTarget::Address(mut address) => {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dfnode_engines::inspect::HostInspector;
-use dfnode_engines::pull::{PullOutcome, Puller};
-use dfnode_engines::{Plan, probe, report};
+use dfnode_engines::test_pull::{PullOutcome, Puller};
+use dfnode_engines::{Plan, proxy_probe, report};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
@@ -71,7 +71,7 @@ impl PullTest {
 }
 
 async fn pull(socket: PathBuf, proxy: SocketAddr) -> PullOutcome {
-    match spawn_blocking(move || probe::peer(proxy, TEST_REGISTRY)).await {
+    match spawn_blocking(move || proxy_probe::peer(proxy, TEST_REGISTRY)).await {
         Ok(Some(peer)) => {
             let image = test_image_name(TEST_REGISTRY, &peer);
             Puller::Cri(socket).test(&image).await

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_engines::inspect::HostInspector;
-use dfnode_engines::{Plan, apply, probe, report};
+use dfnode_engines::{Plan, apply, proxy_probe, report};
 use tokio::net::lookup_host;
 use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
@@ -83,7 +83,7 @@ async fn follow(
 
 /// Fails with the reason why the node cannot serve pulls.
 async fn check(proxy: SocketAddr, name: Option<&str>) -> Result<(), String> {
-    let answer = spawn_blocking(move || probe::check(proxy)).await;
+    let answer = spawn_blocking(move || proxy_probe::check(proxy)).await;
     answer
         .map_err(|error| error.to_string())?
         .map_err(|finding| finding.problem)?;

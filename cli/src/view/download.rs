@@ -9,7 +9,7 @@ use dfnode_view::{counted, size};
 use indicatif::HumanDuration;
 
 use super::{ago, line, missing_text, rate, since};
-use crate::list::table::table;
+use crate::node_commands::table::table;
 use crate::print::parent_text;
 
 /// The digits of an id that are shown.

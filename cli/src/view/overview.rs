@@ -8,7 +8,7 @@ use dfnode_view::traffic::Saving;
 use dfnode_view::{counted, size};
 
 use super::{line, rate, since};
-use crate::list::table::table;
+use crate::node_commands::table::table;
 use crate::print::parent_text;
 use crate::problems;
 

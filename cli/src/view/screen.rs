@@ -2,7 +2,7 @@
 
 use unicode_width::UnicodeWidthChar as _;
 
-use super::names::shorten;
+use super::short_names::shorten;
 
 /// The indent of a wrapped line, so that it continues below its value and not in the column of topics.
 const INDENT: usize = 11;

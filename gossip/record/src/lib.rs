@@ -8,16 +8,16 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+mod anti_entropy;
 mod budget;
 mod entry;
 mod keys;
 mod record;
 mod roles;
-mod spreader;
 
+pub use anti_entropy::{Output, RecordHash, Spreader};
 pub use budget::Budget;
 pub use entry::{Entry, MAX_VALUE_BYTES, UnsignedEntry, child_key};
 pub use keys::{ParseKeyError, PublicKey, SecretKey, Signer};
 pub use record::{Applied, Hash, PullReply, PullRequest, Record, Refusal};
 pub use roles::{GRANT_PREFIX, Grant, JOB_PREFIX, PREHEATER_IDS, Role, SHARE_PREFIX, shares_of};
-pub use spreader::{Output, RecordHash, Spreader};

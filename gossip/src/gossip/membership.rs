@@ -3,7 +3,7 @@
 use rand::seq::IteratorRandom;
 
 use super::Gossip;
-use super::schedule::ScheduleInputs;
+use super::sync_schedule::ScheduleInputs;
 use crate::swim::SwimOutput;
 use crate::{Member, Now, Output, PeerId};
 

@@ -2,19 +2,19 @@
 //!
 //! The same types serve programs that embed a node and clients of a daemon's control socket.
 
-mod background;
+mod background_fill;
 mod cache_control;
-mod claim;
-mod delivered;
+mod delivered_bytes;
 mod download;
 mod error;
 mod fetch;
+mod first_read_claim;
 mod output;
 mod piped;
 mod result;
+mod snapshots;
 mod stream;
 mod trace_parent;
-mod view;
 mod wait;
 
 use std::fs::File;
@@ -28,16 +28,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use url::Url;
 
-pub use claim::Claim;
 pub use dfnode_tracker::WaitReason;
 pub use download::{Download, DownloadObserver, DownloadSender, Gone};
 pub use error::{GetError, RemoveError};
 pub use fetch::Fetch;
+pub use first_read_claim::Claim;
 pub use output::OutputSlot;
 pub use result::{DownloadResult, Outcome};
+pub use snapshots::{BytesView, PeerView, Role, Status, TaskView};
 pub use stream::{ByteStream, StreamError};
 pub use trace_parent::TraceParent;
-pub use view::{BytesView, PeerView, Role, Status, TaskView};
 pub use wait::{Retry, SourceWait, WaitHistory, WaitReasonCell};
 
 pub use dfnode_source::{Auth, ContentName, HeaderRole};

@@ -3,8 +3,8 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 pub mod access;
-pub mod claims;
-mod confinement;
+mod cached_allowlist;
+pub mod first_read_claims;
 pub mod get;
 pub mod names;
 pub mod own_listeners;

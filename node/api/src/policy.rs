@@ -2,16 +2,16 @@
 
 mod hub_name;
 mod rules;
-mod spellings;
 #[cfg(test)]
 mod tests;
+mod url_aliases;
 
 use dfnode_tracker::Digest;
 use parking_lot::RwLock;
 use url::Url;
 
 pub use self::rules::{Blocked, Rules, block_rule, is_same_rule, plain};
-pub use self::spellings::{Server, web_urls};
+pub use self::url_aliases::{Server, web_urls};
 use crate::get::{Fetch, GetError, GetRequest};
 
 /// The decisions in effect. The program sets them, and the node and its proxy obey.

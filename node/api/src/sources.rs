@@ -3,12 +3,12 @@
 //! Every request for a store, hub, file or helper passes here. That is what allows the later steps to trust the name of
 //! its content, the version that it has seen, and its URL's one spelling.
 
+mod anonymous_probe;
+mod caller_source;
 mod hub_choice;
 mod pinned_hubs;
-mod probe;
 mod retries;
 mod routing;
-mod supplied;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,15 +26,15 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use url::Url;
 
+pub use self::anonymous_probe::{WithheldFile, files_of};
+use self::caller_source::{lacks_descriptor, supply};
 pub use self::hub_choice::HubChoice;
 use self::hub_choice::{HubMemory, hidden_file};
 pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
-pub use self::probe::{WithheldFile, files_of};
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{RetryPolicy, ask_or_recall};
 use self::routing::at_endpoint_of;
-use self::supplied::{lacks_descriptor, supply};
-use crate::confinement::Confinement;
+use crate::cached_allowlist::Confinement;
 use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
 use crate::stale_if_error::{DescribedBy, FileFilters, StaleIfError, StaleResolution};

@@ -41,7 +41,7 @@ pub fn messages(bytes: &[u8]) {
     if let Ok(reply) = serde_json::from_slice::<Summary>(bytes) {
         summaries(&reply);
     }
-    crate::record::saved::read_into(&mut record, &String::from_utf8_lossy(bytes));
+    crate::record::file_format::read_into(&mut record, &String::from_utf8_lossy(bytes));
     assert_eq!(record.starting_with("").count(), 0);
 }
 
@@ -143,7 +143,7 @@ pub fn texts(bytes: &[u8]) {
     if let Ok(rule) = block_rule(text) {
         assert!(is_plain(&rule));
     }
-    if let Some((url, range)) = crate::parent::read_request(text) {
+    if let Some((url, range)) = crate::child_clusters::read_request(text) {
         assert!(dfnode_source::is_web(&url) && url.password().is_none() && !range.is_empty());
     }
     if let Ok(target) = text.parse::<dfnode_source::share::Target>() {

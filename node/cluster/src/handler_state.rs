@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use crate::child_clusters::ChildContext;
 use crate::jobs::Jobs;
 use crate::members::Members;
-use crate::parent::ChildContext;
 use crate::record::RecordStore;
 use crate::shares::PendingShares;
 use crate::view::View;

@@ -14,26 +14,26 @@
 //! | [`shares`] | the files that users are about to share |
 //! | [`volumes`] | the folders that pods mount, and their downloads |
 //! | `view` | the history of traffic, and recent answers about the whole cluster |
-//! | `parent` | the transfers to nodes of child clusters |
+//! | `child_clusters` | the transfers to nodes of child clusters |
 //!
-//! A command's handler gets one part, and the `actor` who asks.
+//! A command's handler gets one part, and the actor who asks (`command_author`).
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
-mod actor;
 mod api;
+mod child_clusters;
+mod command_author;
 pub mod commands;
 mod concurrency;
 mod context;
 mod entries;
 mod error;
-mod fetch;
+mod fetch_and_hold;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod handler_state;
 pub mod jobs;
 mod members;
-mod parent;
 pub mod problems;
 mod record;
 mod share_limit;
@@ -48,6 +48,6 @@ pub use dfnode_record::{PublicKey, Role, SecretKey, Signer};
 pub use error::Error;
 pub use members::roster::{Label, check_card};
 pub use record::audit::AuditLine;
-pub use record::saved::SavedRecord;
+pub use record::file_format::SavedRecord;
 pub use share_limit::ShareLimit;
 pub use steering::Steering;

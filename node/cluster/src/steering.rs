@@ -13,13 +13,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::actor::Actor;
+use crate::child_clusters::ChildContext;
+use crate::command_author::Actor;
 use crate::context::{Config, Context};
 use crate::entries::setting::{self, AppliedSetting, ClusterSettings, NotAppliedReason};
 use crate::handler_state::HandlerState;
 use crate::members::Members;
-use crate::parent::ChildContext;
-use crate::record::saved::SavedRecord;
+use crate::record::file_format::SavedRecord;
 use crate::record::{self, RecordStore, sync};
 use crate::view::{View, problems};
 use crate::volumes::Volumes;
@@ -70,7 +70,7 @@ impl Steering {
             record,
         });
         // The shares' upkeep must have seen the holds that the first plan ends.
-        Box::pin(jobs::keeping::start(&parts.jobs)).await;
+        Box::pin(jobs::retention::start(&parts.jobs)).await;
         problems::offer_metrics(&parts.view);
         cx.node.offer_rows(commands::rows(&Arc::downgrade(&parts)));
         Ok(Self {

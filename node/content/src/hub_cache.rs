@@ -4,7 +4,7 @@
 //! Where the file system has no links, the files lie in the snapshot itself.
 //!
 //! A program that saves into a snapshot overwrites the blobs. To restore them, `get --hub-cache` reads each large blob
-//! unless it has its [stamp](crate::stamp), or its link has the same time of modification, which only dfnode gives it.
+//! unless it has its [stamp](crate::download_stamp), or its link has the same time of modification, which only dfnode gives it.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -17,9 +17,9 @@ use dfnode_source::hubs::{HubPath, id_of_pointer, is_hash};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, open, utimensat};
 use serde_json::{Map, Value, json};
 
-use crate::destination::Destination;
 use crate::fs_capabilities::FsCapabilities;
-use crate::replacement;
+use crate::overwrite_check;
+use crate::safe_output_path::Destination;
 
 /// The mode that the library gives its locks, so that a team can share them.
 const LOCK_MODE: u32 = 0o664;
@@ -126,7 +126,7 @@ impl Snapshot {
         let destination = Destination::new(self.locks().join(format!("{digest}.lock")), 3);
         let held = destination.hold_to_replace()?;
         for folder in destination.path.ancestors().skip(1).take(2) {
-            replacement::check(folder, &fs::symlink_metadata(folder)?)?;
+            overwrite_check::check(folder, &fs::symlink_metadata(folder)?)?;
         }
         let open = |flags| {
             let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
@@ -139,7 +139,7 @@ impl Snapshot {
         }
         // Only NFS needs the right to write.
         let file = open(OFlags::RDWR).or_else(|_| open(OFlags::RDONLY))?;
-        replacement::check(held.path(), &file.metadata()?)?;
+        overwrite_check::check(held.path(), &file.metadata()?)?;
         Ok(file)
     }
 
@@ -213,7 +213,7 @@ impl Snapshot {
         let path = self.repository.join("refs").join(&self.revision);
         let is_right = fs::symlink_metadata(&path).is_ok_and(|found| {
             path.is_file()
-                && replacement::check(&path, &found).is_ok()
+                && overwrite_check::check(&path, &found).is_ok()
                 && fs::read(&path).is_ok_and(|it| it == self.commit.as_bytes())
         });
         if self.revision == self.commit || is_right {
@@ -269,7 +269,7 @@ fn target_of(path: &str, digest: &str) -> String {
 
 fn is_link_to(link: &Path, target: &str) -> bool {
     fs::read_link(link).is_ok_and(|it| it == Path::new(target))
-        && fs::symlink_metadata(link).is_ok_and(|it| replacement::check(link, &it).is_ok())
+        && fs::symlink_metadata(link).is_ok_and(|it| overwrite_check::check(link, &it).is_ok())
 }
 
 /// Replaces the held `path` with what `make` creates, atomically if the file system can.

@@ -5,28 +5,28 @@
 //! - [`catalogue`] remembers what each name stood for.
 //! - [`image`] has the names, manifests and logins of images. [`registry`] asks for them through [`upstream`], for
 //!   preheats and for the proxy alike.
-//! - [`local`] and [`helper`] are the two sources that the caller reads itself, with its own rights.
+//! - [`file_urls`] and [`helper_program`] are the two sources that the caller reads itself, with its own rights.
 //! - [`share`] has both sides of a shared folder.
-//! - [`destination`], [`hub_cache`] and [`stamp`] say where files go, and which are there already.
-//! - [`replacement`] gives a new output the owner and the permissions of the old one.
+//! - [`safe_output_path`], [`hub_cache`] and [`download_stamp`] say where files go, and which are there already.
+//! - [`overwrite_check`] gives a new output the owner and the permissions of the old one.
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
 pub mod catalogue;
-pub mod destination;
+pub mod download_stamp;
+pub mod file_urls;
 pub mod fs_capabilities;
-pub mod helper;
+pub mod helper_program;
 pub mod hub_cache;
 pub mod image;
-pub mod local;
 mod ops;
+pub mod overwrite_check;
 mod paged_listing;
 pub mod registry;
-pub mod replacement;
 mod resolve;
+pub mod safe_output_path;
 mod selection;
 pub mod share;
-pub mod stamp;
 mod target;
 pub mod upstream;
 mod walk;

@@ -1,7 +1,7 @@
 //! The rows of the node's table of operations with which the proxy and the cluster ask each other.
 
 use crate::image::shared::{FindSharedImages, SharedImage};
-use crate::registry::images::{ImagePart, ListImageParts};
+use crate::registry::image_notes::{ImagePart, ListImageParts};
 use crate::upstream::{ListUnshared, Unshared};
 
 dfnode_node::operations! {

@@ -12,7 +12,7 @@ use dfnode_source::{Entry, Page, is_web};
 use dfnode_tracker::VersionId;
 use url::Url;
 
-use crate::catalogue::notes::tree::{PageCollector, Tree, names_version};
+use crate::catalogue::notes::folder_listing::{PageCollector, Tree, names_version};
 use crate::image::{ImageName, ImagePart, ImageReader};
 use crate::walk::Walk;
 use crate::{Selection, Target};

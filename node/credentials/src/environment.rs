@@ -21,7 +21,7 @@ use tokio::process::Command;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::issuers;
+use crate::issuer_errors;
 
 /// The limit on a file or a response with credentials.
 const MAX_TEXT_BYTES: usize = 1024 * 1024;
@@ -259,7 +259,7 @@ impl HttpSend for Environment {
             let sent = sent.map_err(|_| self.note_trouble(format!("{host} does not answer")))?;
             attempts += 1;
             let may_retry = match &sent {
-                Ok(response) => attempts < MAX_ATTEMPTS && issuers::is_passing(response),
+                Ok(response) => attempts < MAX_ATTEMPTS && issuer_errors::is_passing(response),
                 Err(_) => attempts < MAX_CONNECTIONS,
             };
             if !may_retry || began.elapsed() >= RETRY_TIME {
@@ -273,7 +273,7 @@ impl HttpSend for Environment {
         };
         let response = sent.map_err(|error| self.note_trouble(error.to_string()))?;
         if !response.status().is_success() {
-            self.note_trouble(issuers::describe(&request, &response));
+            self.note_trouble(issuer_errors::describe(&request, &response));
         }
         Ok(response)
     }

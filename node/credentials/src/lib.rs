@@ -7,12 +7,12 @@
 mod aws;
 mod domain;
 mod environment;
-mod issuers;
+mod issuer_errors;
 mod login;
 mod node_keys;
 mod paths;
+mod pod_secret;
 mod providers;
-mod secret;
 #[cfg(test)]
 mod tests;
 
@@ -20,5 +20,5 @@ pub use self::domain::registrable_domain;
 pub use self::environment::Environment;
 pub use self::login::{Login, Options};
 pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User, without_key_reason};
+pub use self::pod_secret::{apply_secret, secret_keys};
 pub use self::providers::user_name;
-pub use self::secret::{apply_secret, secret_keys};

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_source::amazon::in_region;
+use dfnode_source::aws_endpoints::in_region;
 use dfnode_source::hubs::HubPath as HubPlace;
 use dfnode_source::{Auth, normalize};
 use parking_lot::Mutex;

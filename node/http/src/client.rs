@@ -21,12 +21,12 @@ use tokio::select;
 use tokio::time::Instant;
 
 use self::health_probe::{TO_REGISTRY, question_for};
-use super::classify::is_throttled;
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
 use super::dial::{CONNECT_LIMIT, DialError, DialedConnection, Dialer, ForwardProxy};
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
-use super::refusals::{self, LoginAttempt};
+use super::refusal_listener::{self, LoginAttempt};
+use super::response_class::is_throttled;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
 use crate::buffer_budget::BudgetedStream;
@@ -34,7 +34,7 @@ use crate::dial::half_closed::HalfClosedStream;
 use crate::dial::socket::AckDeadline;
 use crate::dial::stream::Stream;
 use crate::tls::client_certificate::CertificateRequest;
-use crate::tls::legacy;
+use crate::tls::legacy_diagnosis;
 use crate::upstream_health::says_down;
 
 /// Maximum size of a response head, and of a single read.
@@ -212,7 +212,7 @@ impl HttpClient {
         if let Some(again) = again.filter(|_| is_loop) {
             answer = self.send_to(origin, again, logins).await?;
         }
-        if let Some(hearing) = refusals::report(attempt, &answer, self.dialer()) {
+        if let Some(hearing) = refusal_listener::report(attempt, &answer, self.dialer()) {
             hearing.await;
         }
         Ok(answer)
@@ -289,7 +289,7 @@ impl HttpClient {
     pub async fn explain(&self, mut error: HttpError) -> HttpError {
         if let HttpError::Tls(tls) = &mut error
             && tls.kind == TlsErrorKind::Incompatible
-            && let Some(what) = legacy::explain(self, &tls.host).await
+            && let Some(what) = legacy_diagnosis::explain(self, &tls.host).await
         {
             tls.what = what;
         }

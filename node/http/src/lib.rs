@@ -16,33 +16,32 @@
 //! - `buffer_budget` limits each read to the response's share of memory.
 //! - `dial::half_closed` saves a response that came before the end of its request.
 //! - `tls::trust` verifies server certificates; `tls::engine_certificates` adds those that container engines trust per registry.
-//! - `tls::legacy` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
+//! - `tls::legacy_diagnosis` diagnoses servers that reject all safe TLS 1.2 and 1.3 parameters.
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 mod allowlist;
 mod buffer_budget;
-mod classify;
 mod client;
 mod connection_login;
 mod cookies;
 mod dial;
-mod drain;
+mod discard_body;
 mod expiring_map;
 pub mod host_dns;
 mod host_pattern;
 mod http2;
 pub mod origin;
 mod pool;
+mod range_resume;
 mod redirect;
-mod refusals;
-mod resume;
+mod refusal_listener;
+mod response_class;
 mod tls;
 mod upstream_health;
 mod via;
 
 pub use self::allowlist::Allowlist;
-pub use self::classify::{ResponseClass, classify};
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
 pub use self::dial::http_proxy::LOGIN_ADVICE;
@@ -52,13 +51,14 @@ pub use self::dial::routes::Routes;
 pub use self::dial::socket::keep_alive;
 pub use self::dial::stream::Stream;
 pub use self::dial::{CONNECT_LIMIT, DialConfig, DialError, Dialer};
-pub use self::drain::drain;
+pub use self::discard_body::drain;
 pub use self::expiring_map::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, ExpiringMap};
 pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http2::Http2Link;
+pub use self::range_resume::{Resume, RetryPolicy};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
-pub use self::refusals::{CallerRoots, LoginAttempt, RefusalListener};
-pub use self::resume::{Resume, RetryPolicy};
+pub use self::refusal_listener::{CallerRoots, LoginAttempt, RefusalListener};
+pub use self::response_class::{ResponseClass, classify};
 pub use self::tls::system_store::system_roots;
 pub use self::tls::trust::{OWN_CA_NAME, TrustError, crypto_provider, trusting};
 pub use self::tls::{TlsError, TlsTrust};

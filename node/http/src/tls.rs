@@ -2,7 +2,7 @@
 
 pub(crate) mod client_certificate;
 pub(crate) mod engine_certificates;
-pub(crate) mod legacy;
+pub(crate) mod legacy_diagnosis;
 pub(crate) mod pinned_certificate;
 pub(crate) mod system_store;
 pub(crate) mod trust;

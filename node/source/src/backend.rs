@@ -4,9 +4,9 @@ use dfnode_tracker::SourceFailure;
 use url::Url;
 
 use super::listing::Page;
-use super::ranged::Ranged;
 use super::sign::HttpRules;
-use crate::request::requester::Requester;
+use super::unconditional_ranges::Ranged;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::SourceFuture;
 
 /// One kind of source.

@@ -14,8 +14,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use url::Url;
 
-use super::backends::web::folder::Folder;
 use super::backends::web::index_page::IndexPage;
+use super::backends::web::link_scope::Folder;
 use super::backends::web::webdav;
 use super::events::SourceEvent;
 use super::held::{Held, held};

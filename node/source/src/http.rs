@@ -8,12 +8,12 @@
 //! results, each caller gets its own GET. A store's 500 or 503 only repeats the range, because only a web server is
 //! likely to mean by it that it cannot handle ranges.
 
-mod first;
-mod location;
-mod part;
+mod block_pages;
+mod cdn_redirect;
+mod first_read;
+mod range_read;
 mod redirect_target;
 mod sending;
-mod substitutes;
 mod through_parent;
 mod validate;
 
@@ -52,9 +52,9 @@ use crate::request::timeouts::Patience;
 use crate::response::body::{ReadError, Sink};
 use crate::response::failure::of_status;
 use crate::response::head::{ContentRange, is_for_one_user, read as read_head, restrict, varies};
+use crate::response::probe_reuse::OpenResponse;
 use crate::response::refusal_reasons::{ReasonOwner, RefusalReasons};
 use crate::response::retry_after::Pause;
-use crate::response::reuse::OpenResponse;
 use crate::response::validators;
 use crate::response::version_match::{VersionMatch, fit};
 

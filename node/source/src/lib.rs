@@ -1,9 +1,9 @@
 //! Reads from sources, one extent at a time.
 //!
 //! `backends` lists the kinds of sources, and `backend` says what each provides. `http` reads HTTP(S) for them, and
-//! `parts` uses several connections for that, as far as `control` allows. `ranged` reads all that has no conditional
-//! ranges: WebHDFS, and the files and helpers in `caller_source`. `request::auth` decides which parts of a request are
-//! secret. `parent` takes the bytes from another cluster.
+//! `parts` uses several connections for that, as far as `control` allows. `unconditional_ranges` reads all that has no
+//! conditional ranges: WebHDFS, and the files and helpers in `caller_source`. `request::auth` decides which parts of a
+//! request are secret. `parent` takes the bytes from another cluster.
 //!
 //! Each read runs as a tokio task and sends a [`HeadAt`], the bytes and the result through a bounded channel, so a
 //! slow receiver applies backpressure to the source. Dropping a [`SourceRead`] cancels it.
@@ -35,7 +35,6 @@ mod listing;
 pub mod pack;
 pub mod parent;
 mod parts;
-mod ranged;
 mod redact;
 mod request;
 mod response;
@@ -43,6 +42,7 @@ pub mod share;
 mod sign;
 #[cfg(test)]
 mod tests;
+mod unconditional_ranges;
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -66,7 +66,7 @@ use url::Url;
 pub use self::backends::url_parts::{below, decode, is_web};
 pub use self::backends::xml::xml_element;
 pub use self::backends::{
-    UnknownScheme, amazon, check_scheme, known_schemes, named_region, normalize, served_at,
+    UnknownScheme, aws_endpoints, check_scheme, known_schemes, named_region, normalize, served_at,
 };
 pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
@@ -80,13 +80,12 @@ use self::http::{Endpoint, HttpReader};
 use self::hubs::{Grants, Listings, Lookups};
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
-pub use self::ranged::FileStat;
 pub use self::redact::Redacted;
 pub use self::request::auth::{Auth, is_credentialed, secrets};
 pub use self::request::header_role::HeaderRole;
 pub use self::request::headers::{check_header_count, is_signed};
 pub use self::request::inspection::Inspection;
-use self::request::requester::Requester;
+use self::request::metadata_requests::Requester;
 pub use self::request::timeouts::Patience;
 pub use self::request::{PROBE_BYTES, ReadRequest, SourceRequest};
 use self::response::body::{ReadError, Sink, StallReporter};
@@ -99,6 +98,7 @@ pub use self::response::retry_after::Pause;
 pub use self::response::validators::{is_from_own_url, settles_in};
 pub use self::response::{FirstResponse, RedirectHead};
 pub use self::sign::RingCrypto;
+pub use self::unconditional_ranges::FileStat;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
@@ -197,7 +197,7 @@ impl Source {
     ) -> Result<Bytes, SourceFailure> {
         let endpoint = endpoint_of(&request.what.url)?;
         let context = self.http.context(endpoint, request)?;
-        request::sample::run(&context, range).await
+        request::small_range::run(&context, range).await
     }
 
     /// Lists one page of the folder at the request's URL, which is [normalized](normalize). `cursor` comes from an
@@ -334,12 +334,12 @@ impl Source {
             return Box::pin(pack::read(pack, request, sink)).await;
         }
         if let Some(supply) = &request.supply {
-            return ranged::reader::read(supply.ranged(), request, sink).await;
+            return unconditional_ranges::reader::read(supply.ranged(), request, sink).await;
         }
         let endpoint = endpoint_of(&request.what.url)?;
         let requester = self.requester(request)?;
         if let Some(ranged) = requester.backend.ranged(requester) {
-            return ranged::reader::read(&*ranged, request, sink).await;
+            return unconditional_ranges::reader::read(&*ranged, request, sink).await;
         }
         let gate = self.http.gate(&endpoint.url, request, Urgency::Optional);
         if let Some(range) = parts::range_of(self, request, gate.server()) {

@@ -5,9 +5,9 @@ pub(crate) mod header_role;
 pub(crate) mod headers;
 pub(crate) mod hints;
 pub(crate) mod inspection;
-pub(crate) mod requester;
-pub(crate) mod sample;
+pub(crate) mod metadata_requests;
 pub(crate) mod send;
+pub(crate) mod small_range;
 pub(crate) mod timeouts;
 
 use std::fmt;

@@ -5,10 +5,10 @@ pub(crate) mod checksums;
 pub(crate) mod failure;
 pub(crate) mod head;
 pub(crate) mod hedge;
+pub(crate) mod probe_reuse;
 pub(crate) mod refusal_reasons;
 pub(crate) mod resumable;
 pub(crate) mod retry_after;
-pub(crate) mod reuse;
 pub(crate) mod validators;
 pub(crate) mod version_match;
 

@@ -6,7 +6,7 @@
 //! - After a refusal, its credential gets no copy until the source has given it that file again.
 //! - A version that the source gives as public to a caller without credentials is public, whoever read it first.
 //!
-//! Members tell each other the answers to callers without credentials (`ops/answers.rs`). Hubs, and content that is named
+//! Members tell each other the answers to callers without credentials (`ops/answer_sync.rs`). Hubs, and content that is named
 //! by its digest, have rules of their own.
 
 mod log;

@@ -7,6 +7,7 @@ use dfnode_gossip::PeerId;
 use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
+use crate::bypassed_versions::UncachedResponses;
 use crate::callbacks::back_to_source::LoopHeartbeat;
 use crate::callbacks::pin_holders::Holders;
 use crate::callbacks::unpacker::Unpacker;
@@ -15,7 +16,6 @@ use crate::telemetry::display_names::Names;
 use crate::telemetry::distances::Distances;
 use crate::telemetry::journal::Journal;
 use crate::telemetry::log_bursts::Bursts;
-use crate::uncached::UncachedResponses;
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
 const MAX_WAITING_HINTS: usize = 256;

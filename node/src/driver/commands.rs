@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dfnode_api::access::task_of_url;
-use dfnode_api::claims::ClaimRequest;
+use dfnode_api::first_read_claims::ClaimRequest;
 use dfnode_api::get::{
     GetError, PeerView, RemoveError, RemoveOutcome, RemoveRequest, Status, TaskName, TaskView,
 };
@@ -19,11 +19,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::views::Views;
-use super::{DownloadJob, Driver, compat};
+use super::{DownloadJob, Driver, legacy_host_local};
 use crate::Warning;
-use crate::adoption::Adoption;
 use crate::callbacks::unpacker::Unpacked;
 use crate::checkup::ClusterView;
+use crate::offered_files::Adoption;
 use crate::replica::Replica;
 use crate::sparse::ClusterCopies;
 use crate::telemetry::pieces::PieceList;
@@ -228,7 +228,7 @@ impl Driver {
         if self.machines.access.is_redirected_here(of(tag)) {
             return of(&self.context.here.tag(tag));
         }
-        compat::task_or_inherited(&self.tasks, url, filter, tag)
+        legacy_host_local::task_or_inherited(&self.tasks, url, filter, tag)
     }
 
     fn may_see(&self, who: Principal, task: TaskId) -> bool {

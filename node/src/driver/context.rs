@@ -25,7 +25,7 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::activity::Activity;
+use super::idle_timer::Activity;
 use super::memory_windows::Windows;
 use super::stats::{BypassReason, Stats};
 use crate::answers::Answers;
@@ -33,7 +33,7 @@ use crate::callbacks::notifications::Notifications;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
 use crate::host_local::HostLocal;
-use crate::removals::Removals;
+use crate::removal_events::Removals;
 use crate::settings::Settings;
 use crate::traces::Traces;
 

@@ -14,13 +14,13 @@
 //! | `reads` | requests to the source |
 //! | `callers` | local downloads, cached or direct |
 
-mod activity;
 mod callers;
 mod commands;
-mod compat;
 mod context;
 mod eviction;
 mod exchange;
+mod idle_timer;
+mod legacy_host_local;
 mod memory_windows;
 mod mesh;
 mod outputs;
@@ -45,13 +45,13 @@ use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
 use tokio::time::sleep_until;
 
-pub(crate) use self::activity::Activity;
 use self::callers::Callers;
 pub(crate) use self::callers::{DownloadJob, has_host};
 pub(crate) use self::commands::Command;
 use self::context::{Context, StateMachines};
 pub(crate) use self::context::{DriverContext, Limits, NodeInfo};
 use self::exchange::Exchange;
+pub(crate) use self::idle_timer::Activity;
 pub(crate) use self::mesh::Joining;
 use self::mesh::Mesh;
 pub(crate) use self::mesh::generation::{GENERATION_FILE, next as next_generation};

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::checkup::DownMember;
 use crate::driver::Command;

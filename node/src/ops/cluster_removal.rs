@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
 use super::cluster::{HostReply, ask_all};
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
 use crate::driver::Command;
 use crate::packs::{IfFull, single_out};
-use crate::removals::hash;
+use crate::removal_events::hash;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.

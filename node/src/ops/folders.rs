@@ -14,7 +14,7 @@ use hyper::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::OpError;
 use crate::answers::has_own_rule;
 use crate::packs;

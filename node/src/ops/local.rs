@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 use dfnode_transport::identity;
 use serde::{Deserialize, Serialize};
 
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::OpError;
 use crate::checkup::Checkup;
 use crate::driver::Command;

@@ -4,32 +4,32 @@
 //! [`Principal`] and passes the request on. They carry any operation, so a new one needs only a handler and a row. The
 //! node's own rows are here, and a program adds others with [`Handle::offer`](crate::Handle::offer).
 
-mod answers;
+mod answer_sync;
 mod cluster;
 mod cluster_removal;
-mod dispatch;
 mod folders;
-mod layers;
+mod handler_context;
+mod layer_offers;
 mod local;
 mod notes;
 mod operation;
-mod outputs;
-mod ranges;
+mod output_import;
 mod refusal_reasons;
 mod removal;
 #[doc(hidden)]
 pub mod row;
 pub(crate) mod shares;
+mod sparse_ranges;
 mod table;
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
-use self::answers::KeepAnswers;
-pub(crate) use self::answers::spread_answers;
+use self::answer_sync::KeepAnswers;
+pub(crate) use self::answer_sync::spread_answers;
 pub use self::cluster::{HostReply, Survey};
 pub(crate) use self::cluster::{ask_all, serve_peers, survey};
-pub(crate) use self::dispatch::Operations;
+pub(crate) use self::handler_context::Operations;
 use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 
 #[doc(hidden)]
@@ -39,8 +39,8 @@ pub(crate) use self::cluster_removal::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
 pub use self::folders::{Inspect, Recall, RenewAccess, ReportBatch, TakesPacks};
-pub use self::layers::ShowLayers;
-pub(crate) use self::layers::watch_containerd;
+pub use self::layer_offers::ShowLayers;
+pub(crate) use self::layer_offers::watch_containerd;
 pub use self::local::ListTasksAfter;
 #[doc(hidden)]
 pub use self::local::{CountFiles, ShowParentBytes};
@@ -53,12 +53,12 @@ pub(crate) use self::notes::{FindAnyFiles, FindFiles, SilentMembers, Topic};
 use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
-pub use self::outputs::OfferOutput;
-use self::ranges::FindRanges;
+pub use self::output_import::OfferOutput;
 #[doc(hidden)]
 pub use self::refusal_reasons::{ShowReason, ShowUpstreamHub};
 pub(crate) use self::removal::{AnnounceRemoval, RemoveOperation};
 use self::row::Row;
+use self::sparse_ranges::FindRanges;
 pub(crate) use self::table::Table;
 use crate::Warning;
 use crate::checkup::Checkup;
@@ -95,12 +95,12 @@ crate::operations! {
         "recall":            Recall           => Option<(Page, StaleResolution)>,             Use,    folders::recall;
         "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
         "renew-access":      RenewAccess      => bool,                                Use,    folders::renew_access;
-        "offer-output":      OfferOutput [file] => bool,                              Use,    outputs::offer;
+        "offer-output":      OfferOutput [file] => bool,                              Use,    output_import::offer;
         "takes-packs":       TakesPacks       => bool,                                Use,    folders::takes_packs;
         "report-batch":      ReportBatch      => (),                                  Use,    folders::report_batch;
         "reason":            ShowReason       => Option<String>,                      Use,    refusal_reasons::show;
         "upstream-hub":      ShowUpstreamHub  => Option<String>,                      Use,    refusal_reasons::upstream_hub;
-        "layers":            ShowLayers       => Layers,                              Use,    layers::show;
+        "layers":            ShowLayers       => Layers,                              Use,    layer_offers::show;
         "remove-everywhere": RemoveEverywhere => Result<ClusterRemoval, RemoveError>, Manage, cluster_removal::remove;
         "remove-copies":     RemoveCopies     => Removed,                             Member, cluster_removal::remove_copies;
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
@@ -109,8 +109,8 @@ crate::operations! {
         "find-any-files":    FindAnyFiles     => Vec<usize>,                          Member, notes::any_files_here;
         "read-files":        ReadFiles        => Vec<SentFile>,                       Member, packs::read_here;
         "unpack-file":       UnpackFile       => bool,                                Member, packs::unpack_here;
-        "keep-answers":      KeepAnswers      => (),                                  Member, answers::keep_here;
-        "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, ranges::find_here;
+        "keep-answers":      KeepAnswers      => (),                                  Member, answer_sync::keep_here;
+        "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, sparse_ranges::find_here;
         "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
     }
     pages::page {

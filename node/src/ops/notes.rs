@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use super::cluster::ask;
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::driver::Command;
 

@@ -6,7 +6,7 @@ use dfnode_api::get::Fetch;
 use dfnode_api::principal::Principal;
 use serde::{Deserialize, Serialize};
 
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::OpError;
 
 /// Asks for the source's own words about a request that has just failed. The source is not asked again.

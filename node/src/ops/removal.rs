@@ -6,7 +6,7 @@ use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_api::principal::Principal;
 use serde::{Deserialize, Serialize};
 
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::OpError;
 use crate::driver::Command;
 use crate::packs::{self, IfFull};

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
-use super::dispatch::Operations;
+use super::handler_context::Operations;
 use super::operation::OpError;
 use crate::driver::Command;
 

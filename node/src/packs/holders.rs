@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
-use super::hints::Hints;
+use super::holder_hints::Hints;
 use super::unpack::{Durability, Purpose, unpack};
 use crate::driver::Command;
 use crate::ops::{Call, OpError, Operations, Topic};

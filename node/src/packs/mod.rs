@@ -1,19 +1,20 @@
 //! Packs, in which a store's small files travel together. `ARCHITECTURE.md` has their rule.
 //!
-//! - `listed` remembers what stores have just listed for whom, and `request` turns such entries into a pack's request.
-//! - `reader` gets a pack's files from the source, and `reuse` those that the cluster has.
-//! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that, by `hints`.
+//! - `recent_listings` remembers what stores have just listed for whom, and `request` turns such entries into a pack's
+//!   request.
+//! - `reader` gets a pack's files from the source, and `cluster_dedup` those that the cluster has.
+//! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that, by `holder_hints`.
 //! - `digests` finds the packed files whose digests are blocked.
 //! - `for_driver` does such work for the event loop.
 
+mod cluster_dedup;
 mod digests;
 mod for_driver;
-mod hints;
+mod holder_hints;
 mod holders;
-mod listed;
 mod reader;
+mod recent_listings;
 mod request;
-mod reuse;
 mod unpack;
 
 use std::sync::Arc;
@@ -25,12 +26,12 @@ use futures::future::{BoxFuture, Shared};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
+pub(crate) use self::cluster_dedup::{ReadFiles, SentFile, read_here};
 pub(crate) use self::digests::find_blocked;
-use self::hints::Hints;
+use self::holder_hints::Hints;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
-use self::listed::ListedPages;
+use self::recent_listings::ListedPages;
 pub(crate) use self::request::{is_needless, prepare};
-pub(crate) use self::reuse::{ReadFiles, SentFile, read_here};
 pub use self::unpack::{IfFull, PackToRemove, UnpackError, UrlPredicate};
 pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};
 

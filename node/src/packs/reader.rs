@@ -26,7 +26,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use super::digests::digest_of;
-use super::{reuse, unpack};
+use super::{cluster_dedup, unpack};
 use crate::answers::ContentResponse;
 use crate::driver::Command;
 use crate::ops::Operations;
@@ -163,7 +163,7 @@ impl Reader {
         }
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
         let sought = if request.is_race { &[] } else { &wanted[..] };
-        let reused = reuse::find(node, pack, &self.tasks, sought, files).await?;
+        let reused = cluster_dedup::find(node, pack, &self.tasks, sought, files).await?;
         for (count, bytes) in counts.into_iter().zip(reused) {
             count.fetch_add(bytes, Ordering::Relaxed);
         }

@@ -1,6 +1,6 @@
 //! Makes a packed file a task of its own, so that all that concerns one file needs no second implementation.
 //!
-//! Reading a file evicts nothing. Without spare room it stays [loose](dfnode_store::loose), and its pack keeps it. The
+//! Reading a file evicts nothing. Without spare room it stays [loose](dfnode_store::in_memory_files), and its pack keeps it. The
 //! files of a pack that must go take spare room first, and then the pack's. They are on the disk before the pack goes.
 
 use std::sync::{Arc, Weak};
@@ -12,7 +12,7 @@ use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::authority;
 use dfnode_source::pack::{Pack, PackedFile};
-use dfnode_store::loose::DiskAllowance;
+use dfnode_store::in_memory_files::DiskAllowance;
 use dfnode_store::packs::{InPack, PackContents};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{About, Pin, Store};

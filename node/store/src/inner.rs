@@ -17,14 +17,14 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::about::About;
 use super::catalog::Catalog;
 use super::clock::SteadyClock;
 use super::entry::{BlockLocation, Digests, Entry, ReservationState};
 use super::error::{ReadError, ReserveError};
 use super::holds::HoldTable;
 use super::index::Index;
-use super::outside::{OutsideTasks, record};
+use super::origin_info::About;
+use super::outside::{OutsideTasks, saved_path};
 use super::{DEFAULT_SHARE_SPACE, Portion, ReservationNeeds, StoreConfig, StoreEvent};
 use crate::blocks::committer::Committer;
 use crate::blocks::files::{is_disk_fault, path_in, unlink};
@@ -324,7 +324,7 @@ impl Inner {
         let had_outside = entry.has_outside();
         self.queue.count_waiting(0, entry.remove(why));
         if had_outside {
-            record::remove(entry);
+            saved_path::remove(entry);
         }
         entry.unlink_former_path();
     }

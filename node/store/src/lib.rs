@@ -3,7 +3,7 @@
 //! Each version of a task has one file, written out of order. After [`put`](Store::put), a block can be read from
 //! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit begins
 //! that records the block in the index. After a crash, unlisted blocks count as missing, and the others are verified.
-//! A commit syncs the file first, unless that is new and was promised to nobody (`entry/fresh.rs`).
+//! A commit syncs the file first, unless that is new and was promised to nobody (`entry/deferred_copy.rs`).
 //!
 //! Every method may be called from an event loop: disk work happens on the store's threads or on the
 //! runtime's blocking ones. [`Store::open`], [`Store::open_file`] and [`Store::remove`] make a few short
@@ -11,7 +11,6 @@
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
-mod about;
 mod blocks;
 mod catalog;
 mod clock;
@@ -22,18 +21,19 @@ mod error;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 pub mod holds;
+#[doc(hidden)]
+pub mod in_memory_files;
 mod index;
 mod inner;
 mod lookup;
-#[doc(hidden)]
-pub mod loose;
 pub mod notes;
+mod origin_info;
 pub mod outside;
 #[doc(hidden)]
 pub mod packs;
+mod previous_version;
 mod record;
 mod recovery;
-mod set_aside;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -50,10 +50,9 @@ use dfnode_base::simulated;
 use dfnode_tracker::TaskId;
 use tokio::sync::mpsc;
 
-pub use self::about::About;
-#[doc(hidden)]
-pub use self::blocks::client_writes::ClientWriteGuard;
 pub use self::blocks::progress::{Progress, WriteFailure};
+#[doc(hidden)]
+pub use self::blocks::write_deferral::ClientWriteGuard;
 use self::catalog::Catalog;
 #[doc(hidden)]
 pub use self::catalog::ProtectedFrom;
@@ -65,17 +64,18 @@ use self::inner::Inner;
 #[doc(hidden)]
 pub use self::lookup::locate::{LocatedVersion, Location};
 pub use self::lookup::view::{NewTask, StoreEvent, StoreStats, StoredTask, TaskSummary};
-pub use self::recovery::backlog::StoredTasks;
+pub use self::origin_info::About;
 use self::recovery::lock::FolderLock;
 pub use self::recovery::reopen::{clear, remove_oldest_file};
-pub use self::space::budget::SpaceLimits;
+pub use self::recovery::startup_tasks::StoredTasks;
 #[doc(hidden)]
-pub use self::space::needs::ReservationNeeds;
-pub use self::space::portion::{DEFAULT_SHARE_SPACE, Portion};
+pub use self::space::reservation_purpose::ReservationNeeds;
 pub use self::space::reserve::Pin;
-pub use self::space::watch::{CacheRetries, SpaceWatch, SpaceWatches, WORTH_BYTES};
+pub use self::space::retention_budget::SpaceLimits;
+pub use self::space::size_or_percent::{DEFAULT_SHARE_SPACE, Portion};
+pub use self::space::space_notifier::{CacheRetries, SpaceWatch, SpaceWatches, WORTH_BYTES};
 #[doc(hidden)]
-pub use self::{clock::SteadyClock, holds::unsaved::UnsavedHold, set_aside::version_id};
+pub use self::{clock::SteadyClock, holds::in_memory::UnsavedHold, previous_version::version_id};
 
 /// A cheaply cloneable handle to the store.
 ///
@@ -99,7 +99,7 @@ struct Threads {
     writers: Mutex<Vec<JoinHandle<()>>>,
     committer: Mutex<Option<JoinHandle<()>>>,
     packs: packs::Packs,
-    loose: loose::InMemoryFiles,
+    loose: in_memory_files::InMemoryFiles,
     /// Released last, after all writes have ended.
     _lock: FolderLock,
 }
@@ -158,7 +158,7 @@ impl Store {
             writers: Mutex::new(writers),
             committer: Mutex::new(Some(committer)),
             packs: packs::Packs::default(),
-            loose: loose::InMemoryFiles::default(),
+            loose: in_memory_files::InMemoryFiles::default(),
             _lock: lock,
         };
         let opened = Opened {

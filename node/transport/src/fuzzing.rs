@@ -16,7 +16,7 @@ use super::compression::{Base, DeltaRequest, delta};
 pub use super::lane::fuzzing::lane;
 use crate::blocks::body::Body;
 use crate::blocks::header::{BlockHeader, HEADER_BYTES};
-use crate::connection::admission::{
+use crate::connection::key_proof::{
     ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check_hello, hello,
 };
 use crate::crypto::replay::{ALIVE, SeenCounters, SenderSession, WINDOW};

@@ -5,13 +5,13 @@
 //!
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
-mod arrival;
 mod blocks;
 pub mod cluster_key;
 pub mod compression;
 mod connection;
 mod crypto;
 pub mod discovery;
+mod event_queue;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 pub mod identity;
@@ -37,21 +37,21 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use quinn::{Endpoint, Runtime, TokioRuntime};
 use tokio_util::sync::CancellationToken;
 
-use self::arrival::EventSender;
-pub use self::arrival::{Arrival, BlockPermit, Incoming};
 pub use self::blocks::header::BlockHeader;
 pub use self::blocks::stream::SendBlockError;
 pub use self::blocks::throttle::Throttle;
-use self::connection::admission::{LocalPeer, StartId};
 pub use self::connection::close::Close;
+use self::connection::denylist::RefusedPeers;
 pub use self::connection::dial::ConnectError;
 pub use self::connection::duplicate_identity::DuplicateDetector;
 use self::connection::handshakes::HandshakeLimiter;
-use self::connection::refused::RefusedPeers;
+use self::connection::key_proof::{LocalPeer, StartId};
 use self::crypto::seal::Seal;
 pub use self::crypto::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES};
 use self::crypto::tls::TlsConfigs;
 pub use self::crypto::tls::TlsError;
+use self::event_queue::EventSender;
+pub use self::event_queue::{Arrival, BlockPermit, Incoming};
 pub use self::lane::{LaneBudget, MAX_LANES};
 pub use self::link::Link;
 use self::links::Links;
@@ -217,7 +217,7 @@ impl Transport {
             source,
         };
         let stop = CancellationToken::new();
-        let (arrivals, incoming) = arrival::queue(stop.clone().drop_guard());
+        let (arrivals, incoming) = event_queue::queue(stop.clone().drop_guard());
         let links = Arc::<Links>::default();
         let packet_receiver = Arc::new(PacketReceiver {
             seal: Seal::new(identity.peer(), &keys),

@@ -15,8 +15,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 
-use crate::connection::admission::{self, AdmissionError, AdmittedConnection};
 use crate::connection::dial::{HANDSHAKE_TIMEOUT, race};
+use crate::connection::key_proof::{self, AdmissionError, AdmittedConnection};
 use crate::crypto::tls::{self, SERVER_NAME};
 use crate::streams::request_reply;
 pub use crate::streams::request_reply::RequestError;
@@ -130,7 +130,7 @@ pub async fn open(
     let connection = race(&addrs, |addr| connect(shared, peer, addr))
         .await
         .map_err(|errors| errors.into_iter().max().unwrap_or(RequestError::Silent))?;
-    let admitted = admission::dial(shared.admission(), connection, peer).await;
+    let admitted = key_proof::dial(shared.admission(), connection, peer).await;
     admitted
         .map(RequestConnection)
         .map_err(|error| match error {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_content::upstream::hosts::IsRegistry;
+use dfnode_content::upstream::known_hosts::IsRegistry;
 use dfnode_content::upstream::{UpstreamError, body};
 use dfnode_http::Body;
 use dfnode_node::outbound::Via;
@@ -11,11 +11,11 @@ use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::Instant;
 
 use crate::accept::connection::{Connection, Route, record_failure};
-use crate::accept::{blocks, examine};
+use crate::accept::{blocklist, intercept_check};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
-use crate::intercept::client::ClientSocket;
+use crate::intercept::client_identity::ClientSocket;
 use crate::origin::Authority;
 use crate::serve::shared_image;
 use crate::serve::test_image::is_own_registry;
@@ -33,7 +33,7 @@ pub(crate) async fn serve(
     let Some(target) = target(&request) else {
         return error_response::error(StatusCode::BAD_REQUEST, "CONNECT needs a host and a port");
     };
-    let origin = examine::https(&target);
+    let origin = intercept_check::https(&target);
     if shared_image::is_registry(&target) {
         if shared.leaves().is_none() {
             let what =
@@ -43,7 +43,7 @@ pub(crate) async fn serve(
     } else if let Err(why) = shared.client.connections.check(&origin).await {
         return error_response::forbidden(&why);
     }
-    if let Err(blocked) = blocks::check(shared, &origin.to_string(), request.uri()) {
+    if let Err(blocked) = blocklist::check(shared, &origin.to_string(), request.uri()) {
         return error_response::forbidden(&blocked);
     }
     let Some(permit) = shared.try_permit() else {
@@ -89,17 +89,19 @@ async fn choose(
         (Some(leaves), _) if is_own_registry(target) => return Ok(Route::Intercept(leaves)),
         // Nodes do not trust each other's certificate authorities.
         _ if Via::has_any_node(headers) => Bypass::FromNode,
-        (_, Some(IsRegistry::Other | IsRegistry::Unclear)) => examine::no_registry(shared, target),
+        (_, Some(IsRegistry::Other | IsRegistry::Unclear)) => {
+            intercept_check::no_registry(shared, target)
+        }
         (None, _) => return Ok(Route::Undecided(dial().await?)),
         _ if hosts.wants_certificate(target) => Bypass::ClientCertificate,
         (Some(leaves), verdict) if verdict.is_none() || may_be_plain => {
-            let origin = examine::https(target);
-            return match examine::unless_served_stale(shared, &origin, dial()).await {
+            let origin = intercept_check::https(target);
+            return match intercept_check::unless_served_stale(shared, &origin, dial()).await {
                 Some(stream) => stream.map(Route::Undecided),
                 None => Ok(Route::Intercept(leaves)),
             };
         }
-        (Some(leaves), _) => match examine::obstacle(shared, target).await? {
+        (Some(leaves), _) => match intercept_check::obstacle(shared, target).await? {
             Some(why) => why,
             None => return Ok(Route::Intercept(leaves)),
         },

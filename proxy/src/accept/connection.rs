@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::upstream::UpstreamError;
-use dfnode_content::upstream::hosts::IsRegistry;
+use dfnode_content::upstream::known_hosts::IsRegistry;
 use dfnode_http::BodyError;
 use dfnode_node::outbound::Stream;
 use hyper::HeaderMap;
@@ -18,19 +18,19 @@ use tokio::select;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
-use crate::accept::examine;
+use crate::accept::intercept_check;
 use crate::accept::intercepted::{Client, HANDSHAKE_TIMEOUT, Interception};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::drain::DOWNLOAD_PAUSE;
 use crate::incidents::record_tunnel;
-use crate::intercept::client::{ClientKind, ClientSocket};
+use crate::intercept::client_identity::{ClientKind, ClientSocket};
 use crate::intercept::hello;
 use crate::intercept::leaf::LeafCache;
 use crate::origin::Authority;
 use crate::serve::tunnel;
 use crate::setup_warnings;
-use crate::usage::Account;
+use crate::user_accounting::Account;
 
 /// How long bytes that only begin like a TLS hello are held back.
 const PARTIAL_HELLO_WAIT: Duration = Duration::from_secs(1);
@@ -86,7 +86,7 @@ impl Connection {
         // A load balancer does that while its registry is down.
         if has_server_closed
             && let Some(leaves) = shared.leaves()
-            && examine::can_serve_stale(shared, &examine::https(target)).await
+            && intercept_check::can_serve_stale(shared, &intercept_check::https(target)).await
         {
             return self.await_hello(client, &leaves).await;
         }
@@ -112,7 +112,7 @@ impl Connection {
         drop(there);
         let examining = shared.drain.connection(DOWNLOAD_PAUSE);
         examining.begin(1);
-        let obstacle = examine::obstacle_in_time(shared, target).await;
+        let obstacle = intercept_check::obstacle_in_time(shared, target).await;
         examining.finish(1);
         let obstacle = obstacle.unwrap_or_else(|error| {
             record_failure(shared, target, &error);
@@ -147,10 +147,12 @@ impl Connection {
                 .tunnel(client, received, Some(there), Bypass::NoAuthority)
                 .await;
         }
-        let assumed = examine::no_registry(shared, target);
+        let assumed = intercept_check::no_registry(shared, target);
         record_tunnel(&shared.client, target, None);
         let counting = async {
-            if examine::classify(shared, &examine::https(target)).await == IsRegistry::Registry {
+            if intercept_check::classify(shared, &intercept_check::https(target)).await
+                == IsRegistry::Registry
+            {
                 self.account.correct(target, assumed, Bypass::NoAuthority);
                 noting.await;
                 self.count(Bypass::NoAuthority);

@@ -8,8 +8,8 @@ use hyper::header::{HOST, HeaderMap};
 use hyper::{Request, Response, StatusCode, Uri};
 use url::{Position, Url};
 
-use crate::accept::hub_library::{RequestFacts, path_at_hub};
-use crate::accept::{exchange, mirror_links};
+use crate::accept::hub_url_rewrite::{RequestFacts, path_at_hub};
+use crate::accept::{mirror_links, routing};
 use crate::context::ProxyContext;
 use crate::error_response;
 use crate::tools::HubSite;
@@ -55,7 +55,7 @@ impl Endpoint {
             return error_response::error(StatusCode::BAD_REQUEST, "the path is invalid");
         };
         *request.uri_mut() = target;
-        let mut answer = Box::pin(exchange::serve(shared, origin, request)).await;
+        let mut answer = Box::pin(routing::serve(shared, origin, request)).await;
         if let Some(library) = library {
             let endpoint = format!("http://{host}{}", self.path);
             answer = Box::pin(library.adapt(answer, &self.site.endpoint, &endpoint)).await;

@@ -16,16 +16,16 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::server::{StartHandshake, TlsStream};
 use tracing::warn;
 
-use crate::accept::{exchange, server};
+use crate::accept::{routing, server};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
-use crate::intercept::client::ClientKind;
+use crate::intercept::client_identity::ClientKind;
 use crate::intercept::leaf::LeafCache;
 use crate::intercept::rejections::RejectionSign;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::test_image::is_own_registry;
 use crate::setup_warnings;
-use crate::usage::Account;
+use crate::user_accounting::Account;
 
 /// Timeout for a client's hello, and for the rest of its handshake.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ impl Interception {
             request.extensions_mut().insert(self.account.clone());
             async move {
                 let shared = shared.current().await;
-                Ok::<_, Infallible>(exchange::serve(&shared, &origin, request).await)
+                Ok::<_, Infallible>(routing::serve(&shared, &origin, request).await)
             }
         };
         let served = server::serve(&self.shared, stream, service).await;

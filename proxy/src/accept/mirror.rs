@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::registry::Base;
-use dfnode_content::registry::outage::HasAlternative;
+use dfnode_content::registry::stale_if_error::HasAlternative;
 use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::upstream::head;
 use dfnode_http::{Body, copy};
@@ -18,13 +18,13 @@ use url::{Url, form_urlencoded};
 
 use crate::accept::hub_endpoint::Endpoint;
 use crate::accept::mirror_links::LinkRewriter;
-use crate::accept::{blocks, exchange, mirror_chain};
+use crate::accept::{blocklist, mirror_chain, routing};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::{relay, shared_image};
-use crate::usage::Account;
+use crate::user_accounting::Account;
 
 /// How long a server on loopback has to show that it speaks TLS. One that does not may wait for a line's end.
 const LOCAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -104,7 +104,7 @@ pub(crate) async fn serve(
         // The engine's mirrors have the registry's content under other URLs.
         let site = format!("{}{}", registry.base.origin, registry.base.prefix);
         if !mirrors.is_empty()
-            && let Err(block) = blocks::check(shared, &site, request.uri())
+            && let Err(block) = blocklist::check(shared, &site, request.uri())
         {
             return error_response::blocked(block);
         }
@@ -216,9 +216,9 @@ impl Registry {
         };
         *request.uri_mut() = path;
         if namespace.is_some() {
-            request.extensions_mut().insert(exchange::HasFallback);
+            request.extensions_mut().insert(routing::HasFallback);
         }
-        let mut answer = Box::pin(exchange::serve(shared, origin, request)).await;
+        let mut answer = Box::pin(routing::serve(shared, origin, request)).await;
         let links = LinkRewriter {
             asked,
             prefix: Some(self.base.prefix.clone()),

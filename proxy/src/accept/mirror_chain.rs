@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::policy::Blocked;
-use dfnode_content::registry::outage::HasAlternative;
+use dfnode_content::registry::stale_if_error::HasAlternative;
 use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::registry::{ContentPath, anonymous};
 use dfnode_content::upstream::credential::remove_login;
@@ -21,8 +21,8 @@ use tokio::select;
 use tokio::time::timeout;
 use url::Url;
 
-use crate::accept::exchange::{self, HasFallback, ToMirror};
 use crate::accept::mirror_links::LinkRewriter;
+use crate::accept::routing::{self, HasFallback, ToMirror};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
@@ -175,7 +175,7 @@ async fn ask(
         if let Some(alternative) = alternative {
             request.extensions_mut().insert(alternative);
         }
-        Ok(Box::pin(exchange::serve(shared, &mirror.origin, request)).await)
+        Ok(Box::pin(routing::serve(shared, &mirror.origin, request)).await)
     };
     let answer = anonymous::send(&shared.client, &mirror.origin, &request, send).await;
     let mut answer = answer.unwrap_or_else(|error| relay::failure(shared, &error));

@@ -12,7 +12,7 @@ use dfnode_http::{Body, RedirectChain, RedirectPolicy};
 use hyper::header::{CONTENT_TYPE, HOST, SET_COOKIE};
 use hyper::{Request, Response};
 
-use crate::accept::blocks;
+use crate::accept::blocklist;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
@@ -60,7 +60,7 @@ async fn follow(
     while chain.follow(answer.status(), answer.headers()).ok()? {
         let (next, uri) = target(chain.url())?;
         shared.client.connections.check(&next).await.ok()?;
-        blocks::check(shared, &next.to_string(), &uri).ok()?;
+        blocklist::check(shared, &next.to_string(), &uri).ok()?;
         (*request.uri_mut(), *request.headers_mut()) = (uri, chain.headers());
         // Such a URL may be the secret, and other users would see it in the cache.
         let turns_public = is_private && !has_login(chain.url(), request.headers());

@@ -1,7 +1,7 @@
 //! Tells the catalogue which files a hub has listed for a client.
 
 use dfnode_content::catalogue::Catalogue;
-use dfnode_node::hooks::Observer as _;
+use dfnode_node::internal_api::Observer as _;
 use dfnode_source::hubs::{Hub, HubPath, is_hash};
 use dfnode_source::{Entry, Page};
 use hyper::Request;

@@ -16,7 +16,7 @@ use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may
 use dfnode_content::upstream::{body, head, set};
 use dfnode_http::{Body, OutageTimeout};
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
-use dfnode_node::hooks::Observer as _;
+use dfnode_node::internal_api::Observer as _;
 use dfnode_source::hubs::{DigestKind, Expected, File, FileQuery, Hub, HubPath, Mismatch, is_hash};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use url::Position;
 
-use super::page::{COMMIT, LINKED_SIZE, STAND_IN, absent};
+use super::noted_responses::{COMMIT, LINKED_SIZE, STAND_IN, absent};
 use super::state::{key_of, repository_key};
 use super::{verified_body, xet};
 use crate::bypass::{Bypass, check_for_content};

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::file::fetch_of;
 use super::path::ApiQuery;
 use super::state::repository_key;
-use super::{catalogue, page, recording, stale_if_error};
+use super::{catalogue, noted_responses, outage_notes, stale_if_error};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::serve::relay;
@@ -36,7 +36,8 @@ pub(super) async fn serve(
     let form = form_of(top.as_ref(), &mut request).await;
     let (asked, sent) = (head(&request), Instant::now());
     let asking = async {
-        page::take(relay::relay(shared, &site.origin, request, Bypass::NoContent).await).await
+        noted_responses::take(relay::relay(shared, &site.origin, request, Bypass::NoContent).await)
+            .await
     };
     let Some((top, form)) = top.zip(form) else {
         return asking.await.0;
@@ -78,9 +79,9 @@ pub(super) async fn serve(
             let listed = &shared.hubs.listed;
             listed.insert(repository_key(&top), Instant::now());
             catalogue::saw_listing(shared, &top, &asked, &page.json, page.link.as_deref()).await;
-            recording::saw_page(shared, site, &top, asked, sent, page);
+            outage_notes::saw_page(shared, site, &top, asked, sent, page);
         }
-        None => recording::saw_relayed(shared, site, &top, &asked, &answer),
+        None => outage_notes::saw_relayed(shared, site, &top, &asked, &answer),
     }
     answer
 }

@@ -2,16 +2,16 @@
 //!
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
 //! `modelscope://` URLs have. `listing` relays descriptions and lists of files, without the offers of Xet, which would
-//! bypass the node. `recording` writes notes of relayed responses, and `stale_if_error` answers from the notes while the hub is
-//! down. `verified_body` aborts a response whose file is wrong. `catalogue` remembers which files a model has. `xet` keeps the
-//! offer of Xet for a file that clients can read in no other way.
+//! bypass the node. `outage_notes` writes notes of relayed responses, and `stale_if_error` answers from the notes while
+//! the hub is down. `verified_body` aborts a response whose file is wrong. `catalogue` remembers which files a model has.
+//! `xet` keeps the offer of Xet for a file that clients can read in no other way.
 
 mod catalogue;
 mod file;
 mod listing;
-mod page;
+mod noted_responses;
+mod outage_notes;
 mod path;
-mod recording;
 mod stale_if_error;
 mod state;
 mod verified_body;
@@ -75,7 +75,7 @@ pub(crate) async fn serve(
     }
     xet::hide(&mut answer);
     if let Some(place) = place {
-        recording::saw_relayed(shared, site, &place, &asked, &answer);
+        outage_notes::saw_relayed(shared, site, &place, &asked, &answer);
         if is_plain_404(answer.status(), answer.headers())
             && let Some(absent) =
                 Box::pin(stale_if_error::absent_file(shared, &place, &asked)).await

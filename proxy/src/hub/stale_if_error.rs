@@ -12,7 +12,7 @@ use tracing::warn;
 use url::form_urlencoded;
 
 use super::file::fetch_of;
-use super::page::{self, absent};
+use super::noted_responses::{self, absent};
 use super::path::ApiQuery;
 use crate::context::ProxyContext;
 
@@ -69,18 +69,18 @@ pub(super) async fn listing(
         Some((listing, (commit, tree)))
     };
     match tokio::join!(repository.recall_page(&target), tree) {
-        (Some(NoteBody::Page(page)), None) => Some(page::response(page)),
+        (Some(NoteBody::Page(page)), None) => Some(noted_responses::response(page)),
         // The hub's own page has more details, but may be of another commit.
         (Some(NoteBody::Page(page)), Some((_, (commit, _))))
             if page.link.is_none()
                 && (is_hash(&place.revision)
-                    || page::commit_of(&page).as_ref() == Some(&commit)) =>
+                    || noted_responses::commit_of(&page).as_ref() == Some(&commit)) =>
         {
-            Some(page::response(page))
+            Some(noted_responses::response(page))
         }
         (_, Some((listing, (commit, tree)))) => Some(
             match worded(listing, &place.at(&commit, &place.path), &tree, form) {
-                Some(json) => page::response(HubPage { json, link: None }),
+                Some(json) => noted_responses::response(HubPage { json, link: None }),
                 None => absent(Some(commit)),
             },
         ),

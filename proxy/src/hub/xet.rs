@@ -9,7 +9,7 @@ use dfnode_tracker::Extent;
 use hyper::Response;
 use hyper::header::{HeaderName, LINK};
 
-use super::page::LINKED_SIZE;
+use super::noted_responses::LINKED_SIZE;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::tools::HubSite;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_content::upstream::hosts::{IsRegistry, is_registry_response};
+use dfnode_content::upstream::known_hosts::{IsRegistry, is_registry_response};
 use dfnode_content::upstream::{Connections, body, is_unavailable};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;

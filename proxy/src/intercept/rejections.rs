@@ -10,7 +10,7 @@ use rustls::AlertDescription;
 use tokio::time::Instant;
 
 use crate::bypass::Bypass;
-use crate::intercept::client::ClientKind;
+use crate::intercept::client_identity::ClientKind;
 use crate::intercept::host_trust::HostTrust;
 use crate::origin::Authority;
 

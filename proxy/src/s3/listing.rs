@@ -4,7 +4,7 @@ use dfnode_content::catalogue::Catalogue;
 use dfnode_content::upstream::body;
 use dfnode_http::Body;
 use dfnode_node::get::{Fetch, HeaderRole};
-use dfnode_node::hooks::Observer as _;
+use dfnode_node::internal_api::Observer as _;
 use dfnode_source::{Page, normalize};
 use hyper::header::AUTHORIZATION;
 use hyper::{Method, Request, Response, StatusCode};

@@ -3,16 +3,16 @@
 //! `request` says which object a request reads, or why it must be relayed. `authorize` sends the client's own signed
 //! request to the store, at the cost of few bytes. `fetch` chooses the credential with which the node then reads that
 //! version, under the same name as `dfnode get`. `read_ahead` fetches the ranges that a client will ask for next. `listing` tells
-//! the catalogue what a client has listed, and `outage` serves public objects while the store is down.
+//! the catalogue what a client has listed, and `stale_if_error` serves public objects while the store is down.
 
 mod authorize;
 mod fetch;
 mod grants;
 mod listing;
-mod outage;
 mod read_ahead;
-mod readers;
 mod request;
+mod sequential_readers;
+mod stale_if_error;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -29,17 +29,17 @@ use tracing::debug;
 use self::authorize::Verdict;
 pub(crate) use self::grants::Grants;
 pub(crate) use self::listing::Listing;
-use self::outage::StaleRequest;
-pub(crate) use self::readers::Readers;
 use self::request::RequestedBytes;
 pub(crate) use self::request::{Object, StoreHost, is_signed};
+pub(crate) use self::sequential_readers::Readers;
+use self::stale_if_error::StaleRequest;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::download::{ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
-use crate::serve::{relay, sparse, uncached};
-use crate::usage::Account;
+use crate::serve::{bypassed_versions, relay, sparse};
+use crate::user_accounting::Account;
 
 /// How long the head of a response waits for the node. Run:ai's streamer asks again after 4 s without one.
 const HEAD_DELAY: Duration = Duration::from_secs(1);
@@ -70,7 +70,7 @@ pub(crate) async fn serve(
             let plain = Fetch::new(url.clone()).with_allowlist(shared.client.allowlist.clone());
             Box::pin(shared.node.hooks().confirm_refusal(plain, class)).await;
         }
-        let version = uncached::note(shared, &url, answer.status(), answer.headers());
+        let version = bypassed_versions::note(shared, &url, answer.status(), answer.headers());
         // A range may leave the cache without a whole copy of its version.
         let may_be_uncached = answer.extensions().get::<Bypass>().is_some()
             || answer.status() == StatusCode::PARTIAL_CONTENT;

@@ -8,9 +8,9 @@ use dfnode_node::get::{Fetch, GetEvent};
 use tokio::time::timeout;
 
 use super::grants::Grant;
-use super::readers::IDLE_TTL;
+use super::sequential_readers::IDLE_TTL;
 use crate::context::ProxyContext;
-use crate::usage::{Account, ByteOrigins};
+use crate::user_accounting::{Account, ByteOrigins};
 
 /// Notes that a client reads `range`, and fetches what follows if it reads in order.
 pub(super) fn follow(

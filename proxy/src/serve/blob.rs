@@ -33,9 +33,9 @@ use tracing::debug;
 use crate::bypass::{Bypass, check_for_content};
 use crate::context::ProxyContext;
 use crate::origin::Origin;
+use crate::serve::authorizing_request::is_like_a_probe;
 use crate::serve::download::{ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
-use crate::serve::first_request::is_like_a_probe;
 use crate::serve::range::RequestedRange;
 use crate::serve::{checked_blob, multipart, relay, sparse};
 

@@ -17,7 +17,7 @@ use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::failover::{FailoverBody, RetryRequest, Validator};
 use crate::serve::range::RequestedRange;
-use crate::usage::ByteOrigins;
+use crate::user_accounting::ByteOrigins;
 
 /// A head that only the node can supply waits at most so many stall timeouts on a host that is behind.
 const MAX_HEAD_STALLS: u32 = 4;

@@ -36,9 +36,9 @@ use crate::bypass::{Bypass, check_for_content};
 use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
+use crate::serve::authorizing_request::FirstRequest;
 use crate::serve::download::{ResourceMetadata, open, open_within, part};
 use crate::serve::failover::Validator;
-use crate::serve::first_request::FirstRequest;
 use crate::serve::range::RequestedRange;
 use crate::serve::{invalidation, relay, sparse};
 

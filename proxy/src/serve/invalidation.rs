@@ -11,10 +11,10 @@ use hyper::{Method, Request};
 
 use crate::context::ProxyContext;
 use crate::origin::Origin;
+use crate::serve::bypassed_versions::CONDITIONS;
 use crate::serve::download::open;
 use crate::serve::file::{has_login, is_shared};
 use crate::serve::range::RequestedRange;
-use crate::serve::uncached::CONDITIONS;
 use crate::tools::packages;
 
 /// Handles the refusal of a GET or HEAD that was relayed without a first request, such as a conditional one.

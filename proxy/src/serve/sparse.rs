@@ -6,7 +6,7 @@ use dfnode_content::upstream::redirect::{self, FinalResponse};
 use dfnode_content::upstream::set;
 use dfnode_http::{Body, OutageTimeout, copy};
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::AskedRange;
+use dfnode_node::internal_api::AskedRange;
 use dfnode_node::source::{Held, held};
 use hyper::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, HeaderMap, RANGE,

@@ -8,7 +8,7 @@ use dfnode_simulations::{
 };
 
 use super::progress::Line;
-use super::setting::Setting;
+use super::shared_options::Setting;
 use super::table;
 
 /// Every host wants one file from one source at the same time.

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::progress::Line;
 use super::seeds;
-use super::setting::Setting;
+use super::shared_options::Setting;
 
 /// Measure how time, source load and control traffic scale with the size of a flash crowd.
 #[derive(clap::Args)]

@@ -9,7 +9,7 @@ use ed25519_dalek::SigningKey;
 
 use super::plan::DayParams;
 use super::store::Store;
-use crate::signatures;
+use crate::signature_cache;
 
 /// The Unix time in ms at which the simulation starts. Generations are derived from it.
 const EPOCH_MS: u64 = 1_764_000_000_000;
@@ -95,7 +95,7 @@ impl Host {
             ..dfnode_gossip::Config::default()
         };
         let tracker = Config {
-            verify: signatures::verify,
+            verify: signature_cache::verify,
             ..Config::default()
         };
         let mut tracker = LocalTracker::new(&tracker, self.peer, seeds[0]);

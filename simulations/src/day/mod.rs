@@ -9,10 +9,10 @@
 //! request wait two minutes, no queue exceed its bound, and no honest peer be blamed. Gossip's index dominates memory,
 //! at 700 bytes per slot and node.
 
-mod busy;
 mod callers;
 mod checks;
 mod churn;
+mod gossip_cost;
 mod host;
 mod machines;
 mod network;
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Rng, TaskId, VersionId};
 
-pub use self::busy::{BusyReport, run_busy};
+pub use self::gossip_cost::{BusyReport, run_busy};
 use self::host::{Host, Process};
 pub use self::plan::{DayParams, DayProgress, DayReport, Snapshot};
 use self::tasks::{Counters, PlannedTask};

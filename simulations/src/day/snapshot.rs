@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::host::Process;
 use super::{Cluster, DayReport, Snapshot};
-use crate::signatures;
+use crate::signature_cache;
 
 impl Snapshot {
     fn count(&mut self, process: &Process) {
@@ -32,7 +32,7 @@ impl Snapshot {
 impl Cluster {
     pub(super) fn snapshot(&mut self, heap: fn() -> usize) -> Snapshot {
         // Release the simulator's own spare memory, so that it does not count as a leak.
-        signatures::forget();
+        signature_cache::forget();
         self.queue.shrink();
         let mut snapshot = Snapshot {
             living: self.living().count(),

@@ -12,11 +12,11 @@
 
 mod callers;
 mod host_checks;
+mod link_queues;
 mod machines;
 mod mesh;
 mod network;
 mod plan;
-mod ports;
 mod processor;
 mod source;
 mod streams;
@@ -32,6 +32,7 @@ use dfnode_tracker::{Config, LocalTracker, MemberChange, Rng, TaskId, best_coord
 
 use self::callers::{Caller, File};
 use self::host_checks::Check;
+use self::link_queues::{Port, SlowPeriod};
 use self::machines::Input;
 use self::mesh::{Dial, Link};
 use self::network::Frame;
@@ -39,7 +40,6 @@ use self::plan::WorkReport;
 pub use self::plan::{
     AbortReason, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload,
 };
-use self::ports::{Port, SlowPeriod};
 use self::processor::Processor;
 use self::source::{Read, ReadKey};
 use self::streams::{Ack, Stream};

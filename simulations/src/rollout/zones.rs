@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_gossip::Zone;
 
 use super::World;
-use super::ports::{Port, SlowPeriod};
+use super::link_queues::{Port, SlowPeriod};
 use crate::world::micros;
 
 /// The hosts are dealt out to zones in turn. A trunk joins each zone to the others and to the source.

@@ -6,7 +6,7 @@ use dfnode_tracker::{BlockIndex, MemberChange, SourceFailure};
 
 use super::transfers::Transfer;
 use super::{Event, Payload, World, micros};
-use crate::links::FlowId;
+use crate::bandwidth_sharing::FlowId;
 use crate::scenario::{Fault, FaultTrigger};
 
 /// QUIC's idle timeout.

@@ -27,8 +27,8 @@ use self::lanes::Lane;
 pub use self::progress::Progress;
 use self::sampling::Sampler;
 use self::transfers::Transfer;
+use crate::bandwidth_sharing::{self, FlowId, Links};
 use crate::event_queue::EventQueue;
-use crate::links::{self, FlowId, Links};
 use crate::node::SimNode;
 use crate::report::{Report, Traffic};
 use crate::scenario::{FaultTrigger, Scenario};
@@ -325,9 +325,11 @@ impl World {
             Event::LinkBroke { node, peer } => self.link_broke(node, peer),
             Event::FirstByte { node, lease } => self.first_byte(node, lease),
             Event::FlowEnds { flow } => match self.links.look(self.now, flow) {
-                links::CompletionCheck::Done => self.flow_ends(flow),
-                links::CompletionCheck::Later(end) => self.at(end, Event::FlowEnds { flow }),
-                links::CompletionCheck::Stale => {}
+                bandwidth_sharing::CompletionCheck::Done => self.flow_ends(flow),
+                bandwidth_sharing::CompletionCheck::Later(end) => {
+                    self.at(end, Event::FlowEnds { flow });
+                }
+                bandwidth_sharing::CompletionCheck::Stale => {}
             },
             Event::WindowOpen(transfer) => self.start_block(*transfer),
             Event::BlockArrives(transfer) => self.block_arrives(*transfer),

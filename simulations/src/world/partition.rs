@@ -7,7 +7,7 @@ use dfnode_tracker::MemberChange;
 use super::faults::LINK_IDLE;
 use super::transfers::Transfer;
 use super::{Envelope, Event, Payload, World};
-use crate::links::FlowId;
+use crate::bandwidth_sharing::FlowId;
 
 impl World {
     /// Whether one node can reach the other.

@@ -11,7 +11,7 @@ use ed25519_dalek::SigningKey;
 use super::{Event, World, micros};
 use crate::node::SimNode;
 use crate::scenario::{Fault, Membership};
-use crate::signatures;
+use crate::signature_cache;
 
 /// With sampled membership, every node knows this many of the task's top-ranked coordinators.
 const COORDINATORS_KNOWN: usize = 16;
@@ -42,7 +42,7 @@ impl World {
             )
         });
         let mut config = Config {
-            verify: signatures::verify,
+            verify: signature_cache::verify,
             zone: member.labels.zone,
             ..Config::default()
         };

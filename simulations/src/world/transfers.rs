@@ -4,7 +4,7 @@ use dfnode_gossip::PeerId;
 use dfnode_tracker::{BlockDigest, BlockIndex, PieceReport, Tracker as _, VersionId};
 
 use super::{Event, Payload, World};
-use crate::links::FlowId;
+use crate::bandwidth_sharing::FlowId;
 use crate::node::{ModelBytes, SimNode};
 
 /// A block on its way between two nodes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::transfers::Transfer;
 use super::{Payload, World};
-use crate::links::ZoneIndex;
+use crate::bandwidth_sharing::ZoneIndex;
 
 impl World {
     /// Assigns hosts to zones round-robin. The source stays outside.

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use dfnode_node::get::{Fetch, GetRequest};
-use dfnode_node::hooks::{Replica, ReplicaName};
+use dfnode_node::internal_api::{Replica, ReplicaName};
 use dfnode_tests::files::{retrained, sha256};
 use dfnode_tests::servers::counting::{Origin, Resource, noise};
 

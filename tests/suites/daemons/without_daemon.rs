@@ -10,8 +10,8 @@ use std::{fs, thread};
 
 use dfnode_daemon::config::{Flags, Settings};
 use dfnode_daemon::key::KeySource;
+use dfnode_daemon::node_config::{node_config, proxy_config, start_options};
 use dfnode_daemon::settings::keys;
-use dfnode_daemon::start::{node_config, proxy_config, start_options};
 use dfnode_node::get::Role;
 use parking_lot::Mutex;
 

@@ -5,7 +5,7 @@
 //! sending meanwhile, so a lost or failed race of this kind delays nobody.
 //!
 //! This module has the message, and what a host knows about its link. `task/races.rs` runs a race, and
-//! `coordinator/races.rs` lets one host at a time begin one. A race against other zones needs no turn, and its result lasts:
+//! `coordinator/race_admission.rs` lets one host at a time begin one. A race against other zones needs no turn, and its result lasts:
 //! see [`routes`](crate::back_to_source::zone_routes).
 //!
 //! # The steps of a race

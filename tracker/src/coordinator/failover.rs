@@ -19,7 +19,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::leases::SourceLimits;
 use super::table::{Role, Table};
-use super::zones::Zones;
+use super::zone_gateways::Zones;
 use crate::context::Context;
 use crate::file::ids::TaskId;
 use crate::peers::failure_detector::PeerStatus;

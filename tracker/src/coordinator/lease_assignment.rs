@@ -11,7 +11,7 @@ use super::leases::{OpenLease, SourceLimits, lease_start};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::protocol::message::{Extent, Lease, LeaseEnd, LeaseReport, Outcome};
 
 /// With fewer readers than this, each gets its next lease shortly before the current one ends, to hide the source's

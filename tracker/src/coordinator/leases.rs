@@ -9,7 +9,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::failure_streak::FailureStreak;
 use super::registrants::Registrant;
 use super::slow_readers::{LatestRate, Rates};
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::meta::{Meta, SourceFailure};
 use crate::file::version_rule::SourceKnowledge;
 use crate::load::timeout_multiplier::TimeoutMultiplier;

@@ -5,29 +5,29 @@
 //! registrants a second to report their blocks and leases.
 
 mod capacity;
-mod census;
-mod copies;
-mod extents;
 mod failover;
 mod failure_streak;
 mod failures;
+mod held_blocks;
 mod holder_search;
-mod introductions;
 mod lease_assignment;
+mod lease_size;
+mod lease_stealing;
 mod leases;
+mod lost_block_check;
 mod overlaps;
+mod peer_selection;
+mod race_admission;
 mod race_history;
-mod races;
 mod rate_limits;
 mod registrants;
-mod relays;
+mod relay_tree;
 mod slow_readers;
-mod supply;
 mod table;
+mod table_replication;
 mod tables;
-mod takeovers;
 mod validations;
-mod zones;
+mod zone_gateways;
 
 use std::time::Duration;
 

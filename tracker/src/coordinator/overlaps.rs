@@ -11,7 +11,7 @@ use dfnode_gossip::{Now, PeerId};
 use super::leases::{Leases, OpenLease};
 use super::table::Table;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::protocol::message::Outcome;
 
 impl Leases {

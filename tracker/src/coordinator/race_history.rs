@@ -1,4 +1,4 @@
-//! A table's state for [races](super::races).
+//! A table's state for [races](super::race_admission).
 
 use dfnode_gossip::{Now, PeerId};
 

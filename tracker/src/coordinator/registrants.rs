@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::VersionId;
 use crate::file::meta::Meta;
 use crate::file::version_rule::Need;
@@ -21,7 +21,7 @@ pub(super) const STALL_TTL: Duration = Duration::from_secs(2);
 /// Maximum number of peers that announce one task by gossip.
 const MAX_ANNOUNCERS: usize = 2;
 
-/// A registrant's place in the [tree](super::relays) of a small file.
+/// A registrant's place in the [tree](super::relay_tree) of a small file.
 #[derive(Debug)]
 pub(super) struct RelayPosition {
     /// Whether it has offered to pass the file on.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::leases::{Leases, OpenLease};
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 
 /// A read counts as slow only after this long, and only if it would finish this much later than another host.
@@ -181,7 +181,7 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::extents::tests::{NOW, of_layer};
+    use crate::coordinator::lease_size::tests::{NOW, of_layer};
     use crate::protocol::message::{Extent, Lease};
 
     /// Whether the first of some reads of a piece is slow, after each has brought so many KiB in so many milliseconds.

@@ -10,7 +10,7 @@ use super::leases::{Leases, SourceLimits};
 use super::race_history::RaceHistory;
 use super::registrants::Registrants;
 use super::validations::Validations;
-use super::zones::Zones;
+use super::zone_gateways::Zones;
 use crate::context::Context;
 use crate::file::ids::TaskId;
 use crate::file::meta::Meta;

@@ -31,8 +31,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::census::REPORT_TIMEOUT;
 use super::leases::{Leases, OpenLease, SourceLimits};
+use super::lost_block_check::REPORT_TIMEOUT;
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::context::Context;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use dfnode_gossip::PeerId;
 
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::file::layout::MAX_BLOCKS;
 use crate::protocol::message::SignedBatch;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::layout::Layout;
 
 /// Maximum number of parts in a registration. Callers that want more, with few gaps, get the whole file.

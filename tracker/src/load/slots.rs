@@ -1,8 +1,8 @@
 //! The host's transfer slots, shared fairly among its tasks.
 
+mod background_share;
 mod direction;
-mod share;
-mod traffic;
+mod recent_traffic;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 pub(crate) use self::direction::Direction;
-use self::traffic::Rate;
+use self::recent_traffic::Rate;
 use crate::file::ids::TaskId;
 use crate::load::priority::PriorityClass;
 
@@ -127,7 +127,7 @@ pub(crate) struct Slots {
     pub(crate) downloads: Direction,
     /// The host's upload limit in bytes per second.
     pub(crate) upload_limit: Option<NonZeroU64>,
-    /// For each class, until when the host is passing on blocks that only it has (`session/seeding.rs`).
+    /// For each class, until when the host is passing on blocks that only it has (`session/super_seeding.rs`).
     pub(crate) seeds_until: [Now; 2],
 }
 

@@ -1,25 +1,25 @@
 //! The tracker that each node runs. It connects tasks, coordinators, neighbours and gossip.
 
-mod claims;
+mod cluster_availability;
 mod config;
 mod confirmations;
-mod content;
+mod cross_authority;
 mod dispatch;
 mod events;
+mod first_read_claims;
 mod footprint;
 mod inputs;
 mod interface;
 mod inventories;
 mod isolation;
-mod load;
+mod memory_windows;
+mod overload;
 mod priorities;
-mod races;
 mod rate_limits;
 mod replicas;
 mod small_files;
-mod supply;
+mod source_races;
 mod tasks;
-mod windows;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -34,7 +34,7 @@ use crate::back_to_source::budget::BackToSourceBudget;
 use crate::back_to_source::races::Races;
 use crate::context::{Context, LinkActivity};
 use crate::coordinator::{CoordinatorTables, SourceLimits};
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::digest_ledger::Verify;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId};
 use crate::file::meta::Meta;

@@ -1,7 +1,7 @@
 //! What members have told of their downloads by gossip.
 //!
 //! A coordinator adds the holders of complete files to the peers that it names, and a download takes its
-//! first sources from all who have told of it (`task/hints.rs`).
+//! first sources from all who have told of it (`task/gossip_hints.rs`).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 //! is, so the preferred sets form one random graph, and whichever of the two comes later to a task is introduced to the
 //! other. Any other peer is a *stranger*.
 //!
-//! A coordinator names the closest registrants (`coordinator/introductions.rs`, `coordinator/relays.rs`). A host greets
+//! A coordinator names the closest registrants (`coordinator/peer_selection.rs`, `coordinator/relay_tree.rs`). A host greets
 //! those in its preferred set or with a link, and dials strangers only as far as it needs them
 //! (`session/neighbour_selection.rs`).
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 use crate::file::layout::MAX_BLOCKS;
 

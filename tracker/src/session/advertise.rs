@@ -12,10 +12,10 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::SwarmSession;
-use super::counts::RARE;
+use super::block_counts::RARE;
 use super::neighbour::HandshakeState;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockIndex, VersionId};
 use crate::protocol::message::{Have, Message};
 

@@ -10,7 +10,7 @@ use super::neighbour::Neighbour;
 use super::transfer_timeout::TransferTimeout;
 use super::{QUIET, RESPONSE_TIMEOUT, SwarmSession};
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 use crate::protocol::message::{AskDigests, Message, NEVER_SPREADS};
 

@@ -56,7 +56,7 @@ pub(super) struct Concurrency {
     pub(super) answer: Duration,
     /// The shortest such time.
     least_answer: Duration,
-    /// The transfers that are added for the [distance](super::distance) to the neighbours.
+    /// The transfers that are added for the [distance](super::round_trips) to the neighbours.
     pub(super) for_distance: usize,
 }
 

@@ -18,7 +18,7 @@ use dfnode_gossip::{Now, PeerId, Zone};
 use super::neighbour::{HandshakeState, Neighbour};
 use super::{BACKGROUND_PATIENCE, QUIET, SwarmSession};
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 use crate::load::priority::PriorityClass;
 use crate::protocol::message::{Border, Message, PeerRef};

@@ -8,7 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::{RESPONSE_TIMEOUT, SwarmSession};
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::digest_ledger::{BadBatch, BatchIndex};
 use crate::file::meta::Meta;
 use crate::output::{BlameReason, Output};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::{IDLE_TIMEOUT, SwarmSession, runs};
+use super::{IDLE_TIMEOUT, SwarmSession, block_batches};
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex, DigestTag, VersionId};
 use crate::output::{Output, Verdict};
 use crate::protocol::message::{Cancel, Decline, DeclineReason, Message, UploadOffer, Want};
@@ -73,7 +73,12 @@ impl SwarmSession {
         } else {
             self.run_blocks(cx, cx.slots.downloads.pool(self.class()), &from)
         };
-        let run = self.run_from(cx, first, &from, most.min(runs::allowed_by(offer.grant)));
+        let run = self.run_from(
+            cx,
+            first,
+            &from,
+            most.min(block_batches::allowed_by(offer.grant)),
+        );
         for block in &run {
             self.request(cx, from, offer, *block, Some(block) == run.last());
         }

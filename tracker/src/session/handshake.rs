@@ -7,7 +7,7 @@ use super::neighbour::{HandshakeState, Neighbour};
 use super::upload::abort_uploads;
 use super::{MAX_NEIGHBOURS, SwarmSession};
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::digest_ledger::BatchIndex;
 use crate::load::priority::PriorityClass;
 use crate::output::Output;

@@ -1,30 +1,30 @@
 //! The swarm session of one task: the neighbours, their blocks, and the scheduling of transfers.
 //!
 //! Each transfer starts with an upload offer. A holder makes it to the neighbour that is furthest behind, which
-//! requests a block, or a [run](runs) of them, or declines. The sender thus chooses the peer and the receiver chooses the
+//! requests a block, or a [run](block_batches) of them, or declines. The sender thus chooses the peer and the receiver chooses the
 //! block. Neither takes on more transfers than it can handle, and no block is sent twice.
 
 mod advertise;
 mod availability;
+mod block_batches;
+mod block_counts;
+mod block_picker;
 mod concurrency;
-mod counts;
 mod cross_zone;
 mod digests;
-mod distance;
 mod download;
 mod download_account;
 mod handshake;
 mod limits;
+mod memory_window;
 mod neighbour;
 mod neighbour_selection;
 mod offer_requests;
-mod picking;
 mod priorities;
-mod runs;
-mod seeding;
+mod round_trips;
+mod super_seeding;
 mod transfer_timeout;
 mod upload;
-mod window;
 mod zone_supply;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,22 +32,22 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
+use self::block_counts::{BlockCounters, Counts};
 use self::concurrency::Concurrency;
-use self::counts::{BlockCounters, Counts};
 use self::cross_zone::ZoneGateway;
-use self::distance::Distance;
 use self::download_account::DownloadAccount;
 use self::neighbour::{HandshakeState, Neighbour};
 pub(crate) use self::neighbour_selection::FEW_LINKS;
+use self::round_trips::Distance;
 pub(crate) use self::transfer_timeout::IDLE_TIMEOUT;
 use crate::compact::free_unused;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::digest_ledger::Ledger;
 use crate::file::ids::{BlockIndex, TaskId};
+use crate::file::memory_window::Window;
 use crate::file::meta::Meta;
 use crate::file::wanted_ranges::{Part, WantedBytes};
-use crate::file::window::Window;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{Output, TaskEvent};
 use crate::protocol::message::SignedBatch;

@@ -9,7 +9,7 @@ use dfnode_gossip::{Now, PeerId, Zone};
 use super::concurrency::Baseline;
 use super::transfer_timeout::TransferTimeout;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::digest_ledger::BatchIndex;
 use crate::file::ids::{BlockIndex, VersionId};
 use crate::load::priority::PriorityClass;

@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId};
 
 use super::concurrency::FEW_TRANSFERS;
 use super::neighbour::{Neighbour, Upload};
-use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, SwarmSession, runs};
+use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, SwarmSession, block_batches};
 use crate::context::Context;
 use crate::file::ids::{BlockIndex, TaskId};
 use crate::load::priority::PriorityClass;
@@ -66,7 +66,7 @@ impl SwarmSession {
             }
             self.next_offer_id = self.next_offer_id.wrapping_add(1);
             let allowed = self.run_blocks(cx, cx.slots.uploads.pool(class), &peer);
-            let grant = runs::offer_id(self.next_offer_id, allowed);
+            let grant = block_batches::offer_id(self.next_offer_id, allowed);
             self.advertise_suggested(cx, peer, version, &suggest);
             let Some(known) = self.peers.get_mut(&peer) else {
                 return;
@@ -283,7 +283,7 @@ impl SwarmSession {
                 self.distance.note_answer(took);
                 *upload = Upload::Sending {
                     blocks: vec![want.block],
-                    more: runs::allowed_by(want.grant) - 1,
+                    more: block_batches::allowed_by(want.grant) - 1,
                     since: cx.now,
                 };
                 self.count_sent(suggested, -1);

@@ -7,7 +7,7 @@ use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::SwarmSession;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::layout::Layout;
 
 impl SwarmSession {

@@ -1,7 +1,7 @@
 //! Tells the cluster by gossip of a download's start, length and quarters. `announcements/` decides what is worth it.
 
 use super::Task;
-use super::state::AnnouncementState;
+use super::plain_data::AnnouncementState;
 use crate::announcements::{Announcement, MIN_ANNOUNCED_BYTES};
 use crate::context::Context;
 use crate::protocol::event_bodies::{Length, Progress};

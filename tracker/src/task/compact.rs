@@ -4,10 +4,10 @@ use dfnode_gossip::{Now, PeerId};
 use serde::{Deserialize, Serialize};
 
 use super::Task;
-use super::state::AnnouncementState;
+use super::plain_data::AnnouncementState;
 use crate::compact::Compact;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};
 use crate::file::meta::Meta;
 use crate::file::version_rule::{ConfirmationEvidence, Moment, Reply, SourceKnowledge};

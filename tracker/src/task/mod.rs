@@ -1,23 +1,23 @@
 //! One task on this node: what local callers want of it, its session, its registration and its reads.
 
 mod announce;
-mod arbitration;
-mod claim;
 mod compact;
 mod confirmations;
 mod coordination;
-mod hints;
-mod losses;
-mod pace;
+mod digest_dispute;
+mod first_read_claim;
+mod gossip_hints;
+mod loss_recovery;
+mod memory_window;
+mod peer_rate;
+mod plain_data;
 mod priorities;
 mod reads;
 mod reports;
 mod small_file;
 mod source_race;
-mod spreading;
-mod state;
-mod versions;
-mod window;
+mod unshared_blocks;
+mod version_access;
 mod zone_judge;
 mod zone_race;
 
@@ -26,13 +26,13 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use self::arbitration::Dispute;
 use self::confirmations::EvidenceSearch;
-use self::spreading::UnspreadBlocks;
-pub(crate) use self::state::ClaimState;
-use self::state::{
+use self::digest_dispute::Dispute;
+pub(crate) use self::plain_data::ClaimState;
+use self::plain_data::{
     AnnouncementState, DownloadPace, FileRequest, LossDetection, UnregisteredDownload,
 };
+use self::unshared_blocks::UnspreadBlocks;
 use crate::compact::free_unused;
 use crate::context::Context;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};

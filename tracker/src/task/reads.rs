@@ -4,9 +4,9 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use super::confirmations::is_outage;
-use super::versions::MAX_RESTARTS;
+use super::version_access::MAX_RESTARTS;
 use crate::context::Context;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex};
 use crate::file::meta::{Freshness, Meta, SourceFailure, SourceHead};
 use crate::load::priority::PriorityClass;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dfnode_gossip::PeerId;
 
 use super::Task;
-use super::state::FileRequest;
+use super::plain_data::FileRequest;
 use crate::context::{Context, LinkActivity};
 use crate::file::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::file::layout::Layout;

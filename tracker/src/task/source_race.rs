@@ -12,7 +12,7 @@ use std::time::Duration;
 use dfnode_gossip::PeerId;
 
 use super::Task;
-use super::state::Race;
+use super::plain_data::Race;
 use crate::back_to_source::budget::BackToSource;
 use crate::back_to_source::races::{PROOF_TIME, RaceMessage, RaceStep, SLOW_RESPONSE, bytes_in};
 use crate::context::Context;

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use self::samples::Draw;
 use super::*;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 
 /// The number of random inputs for the decoder, unless `DFNODE_WIRE_INPUTS` is set.

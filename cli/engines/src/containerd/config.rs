@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use toml_edit::{DocumentMut, Item, Value};
 
 use super::installation::Installation;
-use crate::documents::{self, entries, strings};
+use crate::config_formats::{self, entries, strings};
 use crate::engine::MARK;
 use crate::finding::Finding;
-use crate::host::{Host, Version, file_name};
+use crate::host_files::{Host, Version, file_name};
 
 /// The plugin that pulls for Kubernetes, in files of version 1, 2, and 3 or later.
 const PLUGINS: [&str; 3] = [
@@ -41,7 +41,7 @@ impl File {
     /// Sets a value in the plugin's `registry` table.
     pub(super) fn set(&mut self, keys: &[&str], value: impl Into<Value>) -> Result<(), Finding> {
         let keys = [&["plugins", self.plugin, "registry"], keys].concat();
-        documents::set(&self.path, &mut self.document, &keys, value)
+        config_formats::set(&self.path, &mut self.document, &keys, value)
     }
 }
 
@@ -62,7 +62,7 @@ impl Config {
             let text = host
                 .read(path)?
                 .unwrap_or_else(|| format!("{MARK}\nversion = 2\n"));
-            documents::toml(path, &text)
+            config_formats::toml(path, &text)
         };
         let mut files: Vec<(PathBuf, DocumentMut)> = Vec::new();
         let mut pending = VecDeque::from([installation.config.clone()]);
@@ -226,7 +226,7 @@ impl Config {
 }
 
 fn setting<'a>(document: &'a DocumentMut, plugin: &str, keys: &[&str]) -> Option<&'a Item> {
-    documents::get(document.get("plugins")?.get(plugin)?, keys)
+    config_formats::get(document.get("plugins")?.get(plugin)?, keys)
 }
 
 fn format_of(document: &DocumentMut) -> Option<i64> {

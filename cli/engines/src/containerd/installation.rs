@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use crate::engine::CONTAINERD_HOSTS_DIR;
-use crate::host::{Host, Version};
+use crate::host_files::{Host, Version};
 use crate::process::{Process, flag};
-use crate::service::Service;
+use crate::service_unit::Service;
 
 const CONFIG: &str = "/etc/containerd/config.toml";
 /// The value of `${SNAP_DATA}` in the settings of microk8s.

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::documents;
+use crate::config_formats;
 use crate::engine::DOCKER_SETTINGS;
 use crate::finding::Finding;
-use crate::host::{Host, parse_version};
+use crate::host_files::{Host, parse_version};
 use crate::hosts_file::is_loopback;
 use crate::process::{Process, flag};
-use crate::service::Service;
+use crate::service_unit::Service;
 
 /// The keys in `proxies`, which are flags too, and the variables that they override.
 pub(super) const PROXIES: [(&str, &str); 3] = [
@@ -49,7 +49,7 @@ impl DockerSettings {
                 .pop()
                 .unwrap_or(DOCKER_SETTINGS),
         );
-        let settings = documents::json(&path, &host.read(&path)?.unwrap_or_default())?;
+        let settings = config_formats::json(&path, &host.read(&path)?.unwrap_or_default())?;
         for (key, name) in PROXIES {
             if let Some(value) = settings["proxies"][key]
                 .as_str()

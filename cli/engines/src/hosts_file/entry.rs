@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use toml_edit::Item;
 use url::Url;
 
-use crate::documents::{entries, strings};
+use crate::config_formats::{entries, strings};
 
 /// A server's URL and settings. An empty URL means the registry in the image's name.
 #[derive(Clone, Copy)]

@@ -10,7 +10,7 @@ use toml_edit::{Array, Item, Key, Value};
 
 use super::entry::Entry;
 use super::route::Route;
-use crate::documents::entries;
+use crate::config_formats::entries;
 
 /// Names the mirrors that the node reads through.
 pub(super) const MIRROR_HEADER: &str = "X-Dfnode-Mirror";

@@ -12,7 +12,7 @@ use super::HostsFile;
 use super::entry::{Entry, is_loopback, is_plain_http, is_registry, server_name};
 use crate::engine::DEFAULT_HOSTS;
 use crate::finding::Finding;
-use crate::host::Host;
+use crate::host_files::Host;
 use crate::plan::PlanInput;
 
 /// The node refuses a request that names more mirrors.

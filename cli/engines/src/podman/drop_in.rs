@@ -4,12 +4,12 @@ use std::path::Path;
 
 use toml_edit::{Array, Item, Value};
 
-use super::build;
+use super::container_env;
 use super::settings::{ENV, Settings};
-use crate::documents::{self, strings};
+use crate::config_formats::{self, strings};
 use crate::engine::MARK;
 use crate::finding::Finding;
-use crate::host::file_name;
+use crate::host_files::file_name;
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::proxy_mode;
 use crate::variables::Variables;
@@ -40,7 +40,7 @@ pub(super) fn plan(
         edits.push(for_podman(plan, present, &wanted, drop_in));
     }
     edits.extend(for_containers(settings));
-    edits.extend(build::plan(context, plan, settings));
+    edits.extend(container_env::plan(context, plan, settings));
     let target = |keys: &[&str]| {
         let last = settings.get(keys).map(|(path, _)| path);
         let is_later = |path: &&Path| {
@@ -55,10 +55,10 @@ pub(super) fn plan(
         if plan.changes.iter().any(|change| change.path == path) {
             continue;
         }
-        let mut document = documents::toml(path, &host.text(path))?;
+        let mut document = config_formats::toml(path, &host.text(path))?;
         let mut lines = Vec::new();
         for (keys, value) in edits {
-            documents::set(path, &mut document, keys, value)?;
+            config_formats::set(path, &mut document, keys, value)?;
             // The present variables may hold passwords.
             let shown = match keys[..] {
                 ["engine", "env"] => format!("{wanted:?}"),

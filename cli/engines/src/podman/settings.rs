@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use toml_edit::{DocumentMut, Item};
 
-use crate::documents::{self, strings};
+use crate::config_formats::{self, strings};
 use crate::finding::Finding;
-use crate::host::{Host, file_name};
+use crate::host_files::{Host, file_name};
 use crate::variables::Variables;
 
 pub(super) const ENV: [&str; 2] = ["engine", "env"];
@@ -46,7 +46,7 @@ impl Settings {
         paths: impl IntoIterator<Item = PathBuf>,
     ) -> Result<Self, Finding> {
         let read = |path: PathBuf| {
-            let document = documents::toml(&path, &host.read(&path)?.unwrap_or_default())?;
+            let document = config_formats::toml(&path, &host.read(&path)?.unwrap_or_default())?;
             Ok((path, document))
         };
         paths
@@ -59,7 +59,10 @@ impl Settings {
     /// Returns the effective value of a key, and its file.
     pub(super) fn get(&self, keys: &[&str]) -> Option<(&Path, &Item)> {
         self.0.iter().rev().find_map(|(path, document)| {
-            Some((path.as_path(), documents::get(document.as_item(), keys)?))
+            Some((
+                path.as_path(),
+                config_formats::get(document.as_item(), keys)?,
+            ))
         })
     }
 
@@ -67,7 +70,7 @@ impl Settings {
     pub(super) fn lists(&self, keys: &[&str]) -> Vec<(&Path, &Item)> {
         let mut lists = Vec::new();
         for (path, document) in &self.0 {
-            if let Some(list) = documents::get(document.as_item(), keys) {
+            if let Some(list) = config_formats::get(document.as_item(), keys) {
                 if !appends(list) {
                     lists.clear();
                 }

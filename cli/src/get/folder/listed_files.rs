@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use dfnode_content::catalogue::notes::is_of_nothing;
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_node::get::{Fetch, GetError, GetSummary};
 use dfnode_node::ops::StaleResolution;
 use dfnode_source::caller_source::FILE_SCHEME;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_content::Selection;
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_node::get::GetError;
 use futures::FutureExt as _;
 

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::anyhow;
-use dfnode_content::destination::Destination;
 use dfnode_content::hub_cache::Snapshot;
-use dfnode_content::{File, PagedListing, ResolvedFiles, Selection, Target, moved, resolve, stamp};
+use dfnode_content::safe_output_path::Destination;
+use dfnode_content::{
+    File, PagedListing, ResolvedFiles, Selection, Target, download_stamp, moved, resolve,
+};
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::{Entry, StaleResolution};
 use dfnode_source::hubs::HubPath;
@@ -251,7 +253,7 @@ impl Plan {
             let entry = &item.entry;
             let name = lasting_name(&moved(base, entry.url.clone()), item.is_pinned);
             let differs = match entry.version() {
-                Some(version) if stamp::has(path, name, version) => false,
+                Some(version) if download_stamp::has(path, name, version) => false,
                 _ if item.is_pinned => listed_files::differs(path, entry).await,
                 Some(_) if entry.length != Some(0) => path.is_file(),
                 Some(_) | None => path

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_node::ambient::seed;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::Totals;
+use dfnode_node::internal_api::Totals;
 use dfnode_node::ops::ReportBatch;
 use dfnode_source::caller_source::FILE_SCHEME;
 use tokio::time::{sleep, timeout};

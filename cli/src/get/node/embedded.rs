@@ -8,13 +8,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dfnode_content::catalogue::notes::Notes;
-use dfnode_daemon::identity;
+use dfnode_daemon::cloned_identity;
 use dfnode_daemon::key::{self, KeySource};
-use dfnode_daemon::start::{
+use dfnode_daemon::node_config::{
     apply_live, is_folder_in_use, is_folder_unusable, make_folder, node_config, parent_config,
     start_options, start_proxy_at,
 };
-use dfnode_daemon::threads::Threads;
+use dfnode_daemon::worker_threads::Threads;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::parent::{ParentConfig, is_about_a_parent};
@@ -390,7 +390,7 @@ async fn run(node: Node, data: PathBuf, _notes: Arc<Notes>) -> bool {
     let mut stopped = Box::pin(node.stopped());
     tokio::select! {
         () = &mut stopped => return false,
-        () = identity::renewed(&handle, &data, &IS_RENEWED) => handle.shutdown(),
+        () = cloned_identity::renewed(&handle, &data, &IS_RENEWED) => handle.shutdown(),
     }
     stopped.await;
     true

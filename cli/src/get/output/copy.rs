@@ -10,7 +10,7 @@ use rustix::fs::copy_file_range;
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
-use super::basics::check;
+use super::common::check;
 
 /// The buffer size of the read/write fallback.
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -7,8 +7,8 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dfnode_content::download_stamp::Stamp;
 use dfnode_content::fs_capabilities::{FsCapabilities, create_nameless, give_name};
-use dfnode_content::stamp::Stamp;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::Clock;
 use dfnode_node::disk::is_full;
@@ -18,13 +18,13 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, ioctl_ficlone, open};
 use rustix::io::Errno;
 use tokio_util::sync::CancellationToken;
 
-use super::basics::{QUICK_BYTES, folder_of};
+use super::common::{QUICK_BYTES, folder_of};
 use super::copy::copy;
-use super::final_name::FinalName;
-use super::hidden::{self, HiddenName};
-use super::leftover::Leftover;
+use super::hidden_temp_files::{self, HiddenName};
+use super::in_place_file::FinalName;
+use super::interrupted_draft::Leftover;
+use super::overwrite_check;
 use super::pipe_reader::{PipeReader, ended_early};
-use super::replacement;
 use super::writeback::Writeback;
 
 /// Preallocation does not pay off for a new file below this size.
@@ -125,7 +125,7 @@ impl Draft {
             is_resumed: false,
         };
         if let Some(Leftover { file, name }) = leftover.filter(|it| it.suits(started))
-            && replacement::copy_permissions(&file, path).is_ok()
+            && overwrite_check::copy_permissions(&file, path).is_ok()
         {
             let mut draft = begin((file, DraftLocation::Beside(name)));
             draft.is_resumed = true;
@@ -153,7 +153,7 @@ impl Draft {
 
     fn prepare_new(mut self) -> io::Result<Self> {
         if !matches!(self.location, DraftLocation::Final(_)) {
-            replacement::copy_permissions(&self.file, &self.path)?;
+            overwrite_check::copy_permissions(&self.file, &self.path)?;
         }
         self.is_deferred = self.part == ALL && self.reflink(0);
         if !self.is_deferred {
@@ -195,7 +195,7 @@ impl Draft {
         if matches!(self.location, DraftLocation::Nameless)
             && (self.placed.is_none() && self.abilities.renames)
             && self.offered.is_some_and(is_due)
-            && let Ok(name) = hidden::name(&self.file, &self.path)
+            && let Ok(name) = hidden_temp_files::name(&self.file, &self.path)
         {
             self.location = DraftLocation::Beside(name);
         }
@@ -316,7 +316,7 @@ impl Draft {
         if let Some((old, stamp)) = old.zip(self.stamp)
             && (replaces && self.is_first && !is_placed)
             && (old.is_file() && stamp.is_on(&self.path))
-            && replacement::check(&self.path, &old).is_ok()
+            && overwrite_check::check(&self.path, &old).is_ok()
         {
             // Another command has written the same file meanwhile.
             return Ok(());
@@ -349,7 +349,7 @@ impl Draft {
                 return Ok(());
             }
             DraftLocation::Nameless if self.abilities.renames => {
-                hidden::name(&self.file, &self.path)
+                hidden_temp_files::name(&self.file, &self.path)
             }
             DraftLocation::Nameless => Err(PermissionDenied.into()),
         };
@@ -430,9 +430,9 @@ fn create(path: &Path, can: FsCapabilities) -> io::Result<(File, DraftLocation)>
     if can.nameless_files {
         create_nameless(folder_of(path)).map(|file| (file, DraftLocation::Nameless))
     } else if can.renames {
-        hidden::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))
+        hidden_temp_files::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))
     } else {
-        let (file, name) = hidden::create_at(path)?;
+        let (file, name) = hidden_temp_files::create_at(path)?;
         Ok((file, DraftLocation::Final(FinalName::new(name, path))))
     }
 }
@@ -456,7 +456,7 @@ fn open_old(path: &Path) -> io::Result<File> {
     // Symlinks are already resolved, and opening a FIFO must not block.
     let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let old = File::from(open(path, flags, Mode::empty())?);
-    replacement::check(path, &old.metadata()?)?;
+    overwrite_check::check(path, &old.metadata()?)?;
     Ok(old)
 }
 

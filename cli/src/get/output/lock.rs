@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use dfnode_content::download_stamp::StampHash;
 use dfnode_content::fs_capabilities::{FsCapabilities, open_and_lock};
-use dfnode_content::replacement;
-use dfnode_content::stamp::StampHash;
+use dfnode_content::overwrite_check;
 use dfnode_gossip::Now;
 use dfnode_node::ambient::{self, Clock};
 use rustix::fs::{
@@ -23,9 +23,9 @@ use rustix::fs::{
 use rustix::io::Errno;
 use tokio::task::AbortHandle;
 
-use super::basics::folder_of;
-use super::hidden;
-use super::leftover::Leftover;
+use super::common::folder_of;
+use super::hidden_temp_files;
+use super::interrupted_draft::Leftover;
 
 /// Up to this length, a lock costs more than a second writer's draft.
 pub(super) const MAX_UNLOCKED_BYTES: u64 = 64 * 1024;
@@ -82,9 +82,9 @@ pub(in crate::get) struct Waiter {
 
 impl Waiter {
     pub(in crate::get) fn new(output: &Path) -> Self {
-        let mut name = hidden::stem_of(output);
+        let mut name = hidden_temp_files::stem_of(output);
         // In a folder such as `/tmp`, each user waits only for their own commands.
-        if fs::metadata(folder_of(output)).is_ok_and(|it| replacement::is_common(&it)) {
+        if fs::metadata(folder_of(output)).is_ok_and(|it| overwrite_check::is_common(&it)) {
             name = format!("{name}{}.", rustix::process::geteuid().as_raw());
         }
         Self {
@@ -154,7 +154,7 @@ impl Waiter {
         };
         let outcome = if can.locks && locked == Err(Errno::WOULDBLOCK) {
             // A network file system may have forgotten a file that has just been removed.
-            let is_planted = |it: Metadata| !replacement::is_of_a_writer(&self.path(), &it);
+            let is_planted = |it: Metadata| !overwrite_check::is_of_a_writer(&self.path(), &it);
             (!file.metadata().is_ok_and(is_planted)).then_some(false)
         } else {
             self.judge(can.locks.then_some(&file))
@@ -170,7 +170,7 @@ impl Waiter {
         let Ok(found) = fs::symlink_metadata(&path) else {
             return Some(true);
         };
-        if !found.is_file() || !replacement::is_of_a_writer(&path, &found) {
+        if !found.is_file() || !overwrite_check::is_of_a_writer(&path, &found) {
             return None;
         }
         let (mut is_dead, is_locked) = (self.is_silent(&found), locked.is_some());
@@ -203,7 +203,7 @@ impl Waiter {
 
     /// The drafts go first, so that none stays if this process is killed too.
     fn remove(&self) -> (Option<bool>, Option<Leftover>) {
-        let leftover = hidden::remove_drafts(&self.output);
+        let leftover = hidden_temp_files::remove_drafts(&self.output);
         match fs::remove_file(self.path()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => (None, None),
             Ok(()) | Err(_) => (Some(true), leftover),
@@ -270,7 +270,7 @@ fn publish(file: &File, bytes: &[u8; 32], offset: u64) {
 
 /// Whoever can open the file can keep its lock for ever, so only those may who could replace the output.
 fn mode_for_team(folder: &Metadata, file: &Metadata) -> Option<u32> {
-    if replacement::is_common(folder) {
+    if overwrite_check::is_common(folder) {
         None
     } else if folder.mode() & 0o002 != 0 {
         Some(0o666)
@@ -325,10 +325,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [out, other] = ["out", "out.1"].map(|name| folder.path().join(name));
         let count = || fs::read_dir(folder.path()).unwrap().count();
-        let _others = hidden::create(&other).unwrap();
+        let _others = hidden_temp_files::create(&other).unwrap();
         for kernel in [*KERNEL, [1; 32]] {
             let mut waiter = Waiter::new(&out);
-            hidden::create(&out).unwrap().1.keep();
+            hidden_temp_files::create(&out).unwrap().1.keep();
             fs::write(waiter.path(), kernel).unwrap();
             if kernel != *KERNEL {
                 assert!(matches!(waiter.ask(), LockOutcome::Theirs) && count() == 3);
@@ -345,7 +345,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let out = folder.path().join("out");
         let count = || fs::read_dir(folder.path()).unwrap().count();
-        let (file, name) = hidden::create(&out).unwrap();
+        let (file, name) = hidden_temp_files::create(&out).unwrap();
         take(&mut Waiter::new(&out)).abandon(Leftover { file, name });
         assert_eq!(count(), 2);
         drop(take(&mut Waiter::new(&out)));

@@ -7,7 +7,7 @@ use dfnode_node::get::CacheFile;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio_util::sync::CancellationToken;
 
-use super::basics::check;
+use super::common::check;
 
 /// The read buffer size.
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -10,7 +10,7 @@ use dfnode_node::get::{CacheFile, Started};
 use dfnode_tracker::VersionId;
 use tokio_util::sync::CancellationToken;
 
-use super::basics::check;
+use super::common::check;
 use super::pipe_reader::{PipeReader, ended_early};
 
 /// Bytes written at a time.

@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use rustix::io::Errno;
 
-use super::basics::folder_of;
-use super::replacement;
+use super::common::folder_of;
+use super::overwrite_check;
 
 /// The kernel's limit on symlinks in one path.
 pub(in crate::get) const MAX_LINKS: u32 = 40;
@@ -53,7 +53,7 @@ pub(in crate::get) fn resolve(path: &Path) -> io::Result<PathBuf> {
 fn target_of(link: &Path) -> io::Result<Option<PathBuf>> {
     match fs::symlink_metadata(link) {
         Ok(found) if found.is_symlink() => {
-            replacement::check(link, &found)?;
+            overwrite_check::check(link, &found)?;
             fs::read_link(link).map(Some)
         }
         Ok(_) | Err(_) => Ok(None),

@@ -141,7 +141,7 @@ fn a_download_whose_process_is_killed_leaves_nothing() {
     std::mem::forget(output);
     if !FsCapabilities::of(folder.path()).nameless_files {
         assert_eq!(names(&folder).len(), 1);
-        hidden::remove_drafts(&path);
+        hidden_temp_files::remove_drafts(&path);
     }
     assert_eq!(names(&folder), [""; 0]);
 }

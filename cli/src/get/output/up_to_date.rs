@@ -12,9 +12,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::destination::Destination;
-use dfnode_content::replacement;
-use dfnode_content::stamp::Stamp;
+use dfnode_content::download_stamp::Stamp;
+use dfnode_content::overwrite_check;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_source::Entry;
 use dfnode_source::hubs::{DigestKind, FileHasher, MAX_GIT_BYTES};
 use rustix::fs::{Access, Mode, OFlags, access, open};
@@ -184,9 +184,9 @@ pub(in crate::get) fn may_keep(destination: &Destination) -> bool {
         if found.is_file() {
             access(&file, Access::READ_OK)?;
         }
-        replacement::check(&file, &found)
+        overwrite_check::check(&file, &found)
     };
-    links_in(destination).all(|(link, found)| replacement::is_of_a_writer(link, &found))
+    links_in(destination).all(|(link, found)| overwrite_check::is_of_a_writer(link, &found))
         && check().is_ok()
 }
 

@@ -4,8 +4,8 @@
 
 use std::fs;
 
-use dfnode_content::destination::Destination;
-use dfnode_content::stamp::{Stamp, StampHash};
+use dfnode_content::download_stamp::{Stamp, StampHash};
+use dfnode_content::safe_output_path::Destination;
 use dfnode_source::Entry;
 use dfnode_tracker::{TaskId, VersionId};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{GetError, SourcePolicy};
 use dfnode_source::Pause;

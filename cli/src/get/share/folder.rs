@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_content::Selection;
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_content::share::{File, InnerPath, List, MAX_LIST_BYTES, OutputFolder, on_disk};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};

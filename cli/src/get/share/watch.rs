@@ -11,8 +11,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
 use url::Url;
 
-use super::named::{SharePath, check_unambiguous, choose};
 use super::owner::FirstOwner;
+use super::share_url::{SharePath, check_unambiguous, choose};
 use super::{download, find};
 use crate::args::GetArgs;
 use crate::exit::{Exit, ExitError};

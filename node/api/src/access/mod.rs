@@ -15,21 +15,21 @@
 //! None of this counts for a caller whose credential the source has last [refused](SourceRefusals) for that file.
 //!
 //! For content named by a digest, the proxy has already had the caller authorized by an authority (a registry). That is
-//! enough only if the bytes were read from the same authority; `guests.rs` has the rule for other bytes.
+//! enough only if the bytes were read from the same authority; `cross_authority.rs` has the rule for other bytes.
 //!
 //! While a hub is down, a pin may stand in for its authorization. [`kept_access`] says for whom.
 //!
 //! [`Access`] is a pure state machine: facts and the time go in, and [`Output`]s come out. Only it can grant.
 
-mod answers;
 mod authorizations;
 mod credentials;
+mod cross_authority;
 mod delta_bases;
-mod guests;
 pub mod kept_access;
-mod moves;
+mod source_answers;
 #[cfg(test)]
 mod tests;
+mod variant_routing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -40,10 +40,10 @@ use dfnode_gossip::Now;
 use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN};
 use dfnode_tracker::{Meta, TaskId, VersionId};
 
-pub use self::answers::{AuthorizationAnswer, is_denial};
 use self::authorizations::Authorizations;
 pub use self::credentials::{CredentialHash, task_of, task_of_url};
-pub use self::guests::{SeparationReason, is_in_common_task, must_await_digest};
+pub use self::cross_authority::{SeparationReason, is_in_common_task, must_await_digest};
+pub use self::source_answers::{AuthorizationAnswer, is_denial};
 use crate::get::{Fetch, GetError, SourcePolicy};
 
 /// A local caller while it waits for one task. Later callers have higher numbers.

@@ -1,9 +1,9 @@
 //! The typed request for a download, with the options that a caller sets. The modules below hold what the node adds.
 
+mod caller_source;
+mod node_state;
 mod packing;
-mod prepared;
-mod purpose;
-mod supplied;
+mod requester;
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -17,9 +17,9 @@ use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
+use self::caller_source::SuppliedSource;
 use self::packing::Packing;
-use self::purpose::{DraftOffer, ProxyClient};
-use self::supplied::SuppliedSource;
+use self::requester::{DraftOffer, ProxyClient};
 use super::{Claim, GetRequest, SourcePolicy};
 use crate::access::task_of;
 

@@ -13,10 +13,10 @@ use dfnode_tracker::{Digest, TaskId, VersionId, WaitReason};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
-use super::delivered::{DeliveredRanges, read_chunk};
+use super::delivered_bytes::{DeliveredRanges, read_chunk};
 use super::download::merge_runs;
 use super::piped::PipeReader;
-use super::{Download, GetError, GetEvent, GetProgress, Started, background};
+use super::{Download, GetError, GetEvent, GetProgress, Started, background_fill};
 
 /// How many further stall timeouts a range request waits after a restart, so that its delivered bytes can be compared.
 const STALLS_IN_DOUBT: u32 = 5;
@@ -501,7 +501,12 @@ impl Drop for ByteStream {
         }
         if let Some(download) = self.download.take() {
             let begun = self.file.is_some();
-            background::finish_in_background(download, begun, self.version, self.expected_length);
+            background_fill::finish_in_background(
+                download,
+                begun,
+                self.version,
+                self.expected_length,
+            );
         }
     }
 }

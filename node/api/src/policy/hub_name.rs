@@ -5,7 +5,7 @@
 use dfnode_source::hubs::path_with_escaped_revision;
 use url::Url;
 
-use super::spellings::{decode, parameter};
+use super::url_aliases::{decode, parameter};
 
 const SCHEMES: [&str; 2] = ["hf", "modelscope"];
 const KINDS: [&str; 3] = ["models", "datasets", "spaces"];

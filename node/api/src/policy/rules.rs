@@ -8,7 +8,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use url::{Position, Url};
 
 use super::hub_name::HubName;
-use super::spellings::{self, Server};
+use super::url_aliases::{self, Server};
 
 /// The limit on the length of a block's rule.
 const MAX_RULE_BYTES: usize = 2048;
@@ -55,13 +55,13 @@ impl Rules {
         if self.is_empty() {
             return Ok(());
         }
-        for key in spellings::of_request(url, commit, servers) {
+        for key in url_aliases::of_request(url, commit, servers) {
             self.check(&key)?;
             let mut folders = key.rmatch_indices('/').map(|(at, _)| &key[..=at]);
             folders.try_for_each(|folder| self.check(folder))?;
         }
         // A registry's URL ends with the digest of its content.
-        let path = spellings::decode(url.path()).to_ascii_lowercase();
+        let path = url_aliases::decode(url.path()).to_ascii_lowercase();
         let digest = path.rsplit('/').find(|it| !it.is_empty());
         let digest = digest.and_then(|it| it.parse().ok());
         digest.map_or(Ok(()), |digest| self.check_digest(&digest))
@@ -89,10 +89,10 @@ fn keys_of(rule: &str) -> Vec<String> {
     if rule.contains("://") {
         return rule
             .parse()
-            .map_or_else(|_| vec![rule.to_owned()], |url| spellings::of_rule(&url));
+            .map_or_else(|_| vec![rule.to_owned()], |url| url_aliases::of_rule(&url));
     }
     let (host, port) = rule.split_at(rule.rfind(':').unwrap_or(rule.len()));
-    vec![spellings::host(host) + port]
+    vec![url_aliases::host(host) + port]
 }
 
 /// A URL without login, query and fragment, which may hold secrets.

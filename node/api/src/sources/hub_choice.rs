@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use url::Url;
 
+use super::anonymous_probe::{HubDown, Listing, Probe, WithheldFile, files_of, is_same_commit};
 use super::pinned_hubs::{PinnedHubs, RepositoryId};
-use super::probe::{HubDown, Listing, Probe, WithheldFile, files_of, is_same_commit};
 use super::{SourceSettings, Sources};
 use crate::get::{Fetch, GetError, SourcePolicy};
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::error::Error;
 use crate::jobs::{self, HostProgress, JobState, JobView, Jobs, ShowJob, StartJob};
 

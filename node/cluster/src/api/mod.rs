@@ -26,7 +26,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use url::form_urlencoded;
 
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::error::Error;
 use crate::handler_state::HandlerState;
 

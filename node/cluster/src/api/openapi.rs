@@ -6,7 +6,7 @@ use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use crate::actor::{PREHEATER_OPERATIONS, role_for};
+use crate::command_author::{PREHEATER_OPERATIONS, role_for};
 
 pub(crate) const PATH: &str = "/api/v1/openapi.json";
 

@@ -7,7 +7,7 @@ use dfnode_record::{Entry, GRANT_PREFIX, Grant, PublicKey, Role, SecretKey, Sign
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::block::Block;
 use crate::entries::grant::grants;
 use crate::entries::share::remembered;

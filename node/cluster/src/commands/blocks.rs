@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::block_scope::Scope;
-use super::host;
+use super::member_commands;
 use super::removal::with_owner;
-use super::report::{self, HostRemoval, ObeyEntry};
-use crate::actor::Actor;
+use super::removal_report::{self, HostRemoval, ObeyEntry};
+use crate::command_author::Actor;
 use crate::entries::block::{self, Block, MAX_ALSO, blocks, check_name, key_of};
 use crate::entries::job::bytes_of;
 use crate::entries::share::{Share, check_blocks, in_effect};
-use crate::entries::{draft, owner};
+use crate::entries::{apply_marker, draft};
 use crate::error::{Error, printable};
 use crate::record::blocks::update_policy;
 use crate::record::removals::Outcome;
@@ -181,15 +181,20 @@ pub(super) async fn make(
             }
         }
     }
-    let report = HostRemoval::all(&replies, |it| &it.removed, &host::all(&record), TOO_OLD);
+    let report = HostRemoval::all(
+        &replies,
+        |it| &it.removed,
+        &member_commands::all(&record),
+        TOO_OLD,
+    );
     let hint = scope
         .target
         .as_ref()
-        .and_then(|it| report::folder_hint(it, &report));
+        .and_then(|it| removal_report::folder_hint(it, &report));
     Ok(BlockChange {
         written: Written::of(&record, &[entry]),
         notes: [
-            report::lines(&report),
+            removal_report::lines(&report),
             Vec::from_iter(hint),
             Vec::from_iter(volume_hint(&report)),
             removed_images(&record, &images),
@@ -285,7 +290,7 @@ pub(crate) async fn remove(
         let ended = Block::ended(rule);
         let mut ends = Vec::new();
         for (entry, _) in block::entries(&record.lock()).filter(|it| it.1.rule == ended.rule) {
-            let reminder = owner::reminder(&entry.body).filter(|it| !notes.contains(it));
+            let reminder = apply_marker::reminder(&entry.body).filter(|it| !notes.contains(it));
             notes.extend(reminder);
             if block::owner_of(entry).is_some() {
                 ends.push(draft(entry.body.key.clone(), Some(&ended))?);

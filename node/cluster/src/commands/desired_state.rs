@@ -24,11 +24,11 @@ use self::pins::{DesiredPin, ExistingPin};
 use super::block_scope::Scope;
 use super::blocks::{AddBlock, new_scope};
 use super::settings::{self, SetSetting};
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::block::{self, Block};
-use crate::entries::{draft, job, owner, setting};
+use crate::entries::{apply_marker, draft, job, setting};
 use crate::error::{Error, printable};
-use crate::jobs::ending::copies_to_replace;
+use crate::jobs::lifecycle::copies_to_replace;
 use crate::jobs::{JobView, Jobs, StartJob, check_hosts, start_job, views, without_version};
 use crate::members::roster::is_word;
 use crate::record::{RecordStore, sync};
@@ -129,7 +129,7 @@ impl Apply {
     }
 
     fn owns(&self, entry: &Entry) -> bool {
-        owner::of(&entry.body) == Some(self.owner.as_str())
+        apply_marker::of(&entry.body) == Some(self.owner.as_str())
     }
 }
 
@@ -304,7 +304,7 @@ impl Plan {
     /// Warns if the `foreign` entry belongs to another file. What this file lists then ends when the other file drops
     /// it.
     fn warn_of_owner(&mut self, foreign: &Entry, what: &str) {
-        if let Some(other) = owner::of(&foreign.body) {
+        if let Some(other) = apply_marker::of(&foreign.body) {
             self.reply.warnings.push(printable(&format!(
                 "{what} belongs to the file of {other}, and ends when that file drops it; apply this file again then"
             )));

@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::actor::Actor;
 use crate::api::{self, AuthorizedRequest, ResponseFuture, openapi};
+use crate::command_author::Actor;
 use crate::error::Error;
 use crate::handler_state::{FromHandlerState, HandlerState};
 
@@ -100,7 +100,7 @@ pub(super) fn for_children(
     parts: &Weak<HandlerState>,
     handler: fn(AuthorizedRequest) -> ResponseFuture,
 ) -> Row {
-    row.describe = Some(|_, _| crate::parent::describe());
+    row.describe = Some(|_, _| crate::child_clusters::describe());
     api::serve(row, parts, Box::new(handler))
 }
 

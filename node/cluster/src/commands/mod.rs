@@ -6,10 +6,10 @@ mod block_scope;
 pub mod blocks;
 pub mod desired_state;
 mod handlers;
-pub mod host;
+pub mod member_commands;
 pub mod removal;
-pub mod report;
-mod setting_effect;
+pub mod removal_report;
+mod setting_rollout;
 pub mod settings;
 pub mod view;
 
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_node::hooks::OfferedVersion;
+use dfnode_node::internal_api::OfferedVersion;
 use dfnode_node::ops::row::Row;
 use dfnode_node::ops::{Removed, own_rows};
 use dfnode_record::PullReply;
@@ -32,10 +32,10 @@ use self::access::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, Revo
 use self::blocks::{AddBlock, BlockChange, BlockView, ListBlocks, RemoveBlock};
 use self::desired_state::{Applied, Apply, StartWishedPin};
 pub use self::handlers::WithKey;
-use self::host::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
+use self::member_commands::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
 use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
-use self::report::ObeyEntry;
-use self::setting_effect::{HostEffect, ObeySetting};
+use self::removal_report::ObeyEntry;
+use self::setting_rollout::{HostEffect, ObeySetting};
 use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, UnsetSetting};
 use self::view::{
     ExplainDownload, FindContent, FindDownloads, FindHosts, ListProblems, ShowCluster,
@@ -47,7 +47,7 @@ use crate::jobs::{
     self, CancelJob, Has, HasReply, HostJobState, JobView, JobsHere, ListJobs, ReadClock,
     ServePinnedVersion, ShowJob, StartJob, TryLogin,
 };
-use crate::members::declined::{self, ListDeclined};
+use crate::members::declined_jobs::{self, ListDeclined};
 use crate::members::label_set::LabelSet;
 use crate::members::label_sync::{self, PullLabels};
 pub use crate::record::Written;
@@ -94,23 +94,23 @@ dfnode_node::operations! {
         "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    access::adopt,   POST "/api/v1/adopt";
         "apply":          WithKey<Apply>           => Reply<Applied>,           ViewerRole,   desired_state::apply;
         "apply-pin":      WithKey<StartWishedPin>  => Reply<JobView>,           OperatorRole, desired_state::start_pin;
-        "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   host::audit,     GET "/api/v1/audit";
-        "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          host::list,      GET "/api/v1/hosts";
+        "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   member_commands::audit,     GET "/api/v1/audit";
+        "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          member_commands::list,      GET "/api/v1/hosts";
         "list-problems":  WithKey<ListProblems>    => Reply<Vec<Problem>>,      View,         view::problems;
         "view-cluster":   WithKey<ShowCluster>     => Reply<Overview>,          View,         view::overview,  GET "/api/v1/cluster";
         "view-hosts":     WithKey<FindHosts>       => Reply<HostList>,          View,         view::hosts,     GET "/api/v1/cluster/hosts";
         "view-content":   WithKey<FindContent>     => Reply<ContentList>,       View,         view::content,   GET "/api/v1/cluster/content";
         "view-downloads": WithKey<FindDownloads>   => Reply<DownloadList>,      View,         view::downloads, GET "/api/v1/cluster/downloads";
         "view-download":  WithKey<ExplainDownload> => Reply<Explained>,         View,         view::explain,   GET "/api/v1/cluster/downloads/{name}";
-        "run-checkup":    WithKey<RunCheckup>      => Reply<Value>,             ViewerRole,   host::checkup,   POST "/api/v1/checkup";
-        "reload-host":    WithKey<Reload>          => Reply<Value>,             AdminRole,    host::reload,    POST "/api/v1/reload";
-        "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    host::stop,      POST "/api/v1/stop";
+        "run-checkup":    WithKey<RunCheckup>      => Reply<Value>,             ViewerRole,   member_commands::checkup,   POST "/api/v1/checkup";
+        "reload-host":    WithKey<Reload>          => Reply<Value>,             AdminRole,    member_commands::reload,    POST "/api/v1/reload";
+        "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    member_commands::stop,      POST "/api/v1/stop";
     }
     handlers::without_key {
         "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
         "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
-        "obey-entry":   ObeyEntry       => Outcome,             Member, report::obey;
-        "obey-setting": ObeySetting     => HostEffect,          Member, setting_effect::obey;
+        "obey-entry":   ObeyEntry       => Outcome,             Member, removal_report::obey;
+        "obey-setting": ObeySetting     => HostEffect,          Member, setting_rollout::obey;
         "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => PullReply,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
@@ -118,7 +118,7 @@ dfnode_node::operations! {
         "offer-version": ServePinnedVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
         "jobs-here":    JobsHere        => BTreeMap<u32, HostJobState>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
-        "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined::list;
+        "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined_jobs::list;
         "summarize":    SummaryRequest       => Summary,             Member, summarize;
 
         "prepare-volume": PrepareVolume => VolumeState,  Manage, volumes::prepare;

@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use url::Url;
 
-use super::host;
-use super::report::{self, HostRemoval, ObeyEntry};
-use crate::actor::Actor;
+use super::member_commands;
+use super::removal_report::{self, HostRemoval, ObeyEntry};
+use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::bytes_of;
 use crate::entries::removal::{PREFIX, Removal};
@@ -160,7 +160,12 @@ pub(crate) async fn remove(
     .await?;
     let replies = Box::pin(hooks.ask_all(ObeyEntry(entry))).await?;
     let too_old = "is too old to look up this name, and keeps its files; upgrade it";
-    let report = HostRemoval::all(&replies, |it| &it.removed, &host::all(record), too_old);
+    let report = HostRemoval::all(
+        &replies,
+        |it| &it.removed,
+        &member_commands::all(record),
+        too_old,
+    );
     let outcome = RemoveOutcome {
         task: NO_TASK,
         was_here: report[0].files > 0,
@@ -170,7 +175,7 @@ pub(crate) async fn remove(
     let host = |it: HostReply<Outcome>| json!({"peer": it.peer, "addr": it.addr, "reply": it.reply.map(|it| it.removed)});
     let hosts: Vec<_> = replies.into_iter().map(host).collect();
     Ok(
-        json!({"outcome": outcome, "hosts": hosts, "notes": report::lines(&report), "report": report}),
+        json!({"outcome": outcome, "hosts": hosts, "notes": removal_report::lines(&report), "report": report}),
     )
 }
 
@@ -199,11 +204,11 @@ async fn remove_task(
     let report = HostRemoval::all(
         &removal.hosts,
         |it| it,
-        &host::all(record),
+        &member_commands::all(record),
         FOLLOWS_ANNOUNCEMENT,
     );
     Ok(
-        json!({"outcome": removal.outcome, "hosts": removal.hosts, "notes": report::lines(&report), "report": report}),
+        json!({"outcome": removal.outcome, "hosts": removal.hosts, "notes": removal_report::lines(&report), "report": report}),
     )
 }
 
@@ -225,5 +230,7 @@ pub(crate) async fn obey(
     who: Principal,
     ObeyRemoval(entry): ObeyRemoval,
 ) -> Result<Removed, OpError> {
-    Ok(report::obey(record, who, ObeyEntry(entry)).await?.removed)
+    Ok(removal_report::obey(record, who, ObeyEntry(entry))
+        .await?
+        .removed)
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::setting_effect::ask_all;
-pub use super::setting_effect::{SettingEffect, SettingException};
-use crate::actor::Actor;
+use super::setting_rollout::ask_all;
+pub use super::setting_rollout::{SettingEffect, SettingException};
+use crate::command_author::Actor;
 pub use crate::entries::setting::{
     AppliedSetting, ClusterSettings, NotAppliedReason, SettingView, for_zone,
 };
 use crate::entries::setting::{all, key_of, place};
-use crate::entries::{draft, owner};
+use crate::entries::{apply_marker, draft};
 use crate::error::Error;
 use crate::record::{RecordStore, Written};
 
@@ -142,7 +142,7 @@ pub(crate) async fn unset(
     let reminder = record
         .lock()
         .get(&key)
-        .and_then(|it| owner::reminder(&it.body));
+        .and_then(|it| apply_marker::reminder(&it.body));
     let entries = actor.write(&record, vec![draft(key, None::<&()>)?]).await?;
     let mut written = Written::of(&record, &entries);
     written.what.extend(reminder.map(|it| format!("\n{it}")));

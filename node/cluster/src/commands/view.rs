@@ -11,16 +11,16 @@ use dfnode_view::content::{self, Kind, Query};
 use dfnode_view::downloads::{CELLS, Download, State};
 use dfnode_view::hosts::{HostCounts, HostState};
 use dfnode_view::problems::{Problem, Severity};
+use dfnode_view::query_tree::TIME_LIMIT;
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Other, Overview};
 use dfnode_view::traffic::Span;
-use dfnode_view::tree::TIME_LIMIT;
-use dfnode_view::{Question, Text, waves};
+use dfnode_view::{Question, Text, download_waves};
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::job::bytes_of;
 use crate::error::Error;
 use crate::view::{View, Viewer, members, problems};
@@ -176,7 +176,7 @@ pub(crate) async fn overview(
 /// Explains the latest wave of each file that has a name. A row has no name if the reply that named it did not fit into
 /// the list.
 fn explained(mut downloads: Vec<Download>) -> Vec<Download> {
-    waves::cut(&mut downloads, usize::MAX, 1);
+    download_waves::cut(&mut downloads, usize::MAX, 1);
     let named = downloads
         .into_iter()
         .filter(|it| !it.subject.name.is_empty());
@@ -391,7 +391,7 @@ pub(crate) async fn explain(
         && (is_chosen || run.state == State::Failed && !is_running)
     {
         all.extend(own.summary.downloads);
-        all.sort_by_key(|it| !waves::includes(it, run));
+        all.sort_by_key(|it| !download_waves::includes(it, run));
     }
     let download = explained(all).pop().ok_or_else(unknown)?;
     let (copies, firsts) = (
@@ -407,7 +407,7 @@ pub(crate) async fn explain(
     let unlisted = spread.count.saturating_sub(hosts.len() as u64);
     let hosts: Vec<_> = hosts
         .into_iter()
-        .filter_map(|run| waves::row_in(&download, run))
+        .filter_map(|run| download_waves::row_in(&download, run))
         .collect();
     let others = matches
         .into_iter()

@@ -18,7 +18,7 @@ use dfnode_tracker::Digest;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use super::owner;
+use super::apply_marker;
 use crate::error::printable;
 
 pub(crate) const PREFIX: &str = "block/";
@@ -90,7 +90,7 @@ pub(crate) fn blocks(record: &Record) -> impl Iterator<Item = (&Arc<Entry>, Bloc
 /// Whether a person or the entry's owner has ended the common entry, which is all that older releases do to unblock.
 fn is_overruled(record: &Record, entry: &Entry, rule: &str) -> bool {
     record.get(&key_of(rule)).is_some_and(|common| {
-        let by = owner::of(&common.body);
+        let by = apply_marker::of(&common.body);
         reason_of(common).is_none() && (by.is_none() || by == owner_of(entry))
     })
 }
@@ -202,7 +202,7 @@ mod tests {
             let draft = UnsignedEntry {
                 key,
                 value: Some(value.to_string()),
-                via: owner::mark(by, "user 0"),
+                via: apply_marker::mark(by, "user 0"),
                 ..UnsignedEntry::default()
             };
             draft.sign(&SecretKey::from_bytes([1; 32]))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::internal_api::ReplicaName;
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};

@@ -9,7 +9,7 @@ use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::ambient::seed;
 use dfnode_content::catalogue::Resolved;
 use dfnode_gossip::PeerId;
-use dfnode_node::hooks::{JobNote, ReplicaName};
+use dfnode_node::internal_api::{JobNote, ReplicaName};
 use dfnode_record::{Entry, Record, child_key};
 use dfnode_source::share::Address;
 use schemars::JsonSchema;

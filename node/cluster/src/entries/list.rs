@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_record::{MAX_VALUE_BYTES, UnsignedEntry, child_key};
 use serde::{Deserialize, Serialize};
 

@@ -1,12 +1,12 @@
 //! What each kind of entry in the record holds and means. Nothing here has state or does I/O.
 
+pub(crate) mod apply_marker;
 pub(crate) mod block;
-pub(crate) mod end;
+pub(crate) mod end_evidence;
 mod files;
 pub(crate) mod grant;
 pub(crate) mod job;
 pub(crate) mod list;
-pub(crate) mod owner;
 pub(crate) mod removal;
 pub(crate) mod setting;
 pub(crate) mod share;

@@ -1,6 +1,6 @@
 //! The entries that remove something from every host.
 
-use dfnode_node::hooks::RemoveCopies;
+use dfnode_node::internal_api::RemoveCopies;
 use dfnode_record::Entry;
 use serde::{Deserialize, Serialize};
 

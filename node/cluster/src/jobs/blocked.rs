@@ -3,7 +3,7 @@
 use dfnode_api::policy::Policy;
 use dfnode_content::Target;
 use dfnode_content::catalogue::Resolved;
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::internal_api::ReplicaName;
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
 

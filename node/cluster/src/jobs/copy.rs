@@ -12,7 +12,7 @@ use std::time::Duration;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::memory::files_at_once;
 use dfnode_node::get::GetError;
-use dfnode_node::hooks::{HoldError, HoldLocation, OfferedVersion, Replica, WantedVersion};
+use dfnode_node::internal_api::{HoldError, HoldLocation, OfferedVersion, Replica, WantedVersion};
 use dfnode_node::store::{ProtectedFrom, TaskSummary, UnsavedHold, version_id};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
@@ -21,11 +21,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::source::batch::Batch;
+use super::source::journal_batch::Batch;
 use super::state::MAX_COPIES;
 use super::status::progress::Problem;
 use super::versions::{HeldAmount, can_change, follows};
-use super::{Jobs, holders};
+use super::{Jobs, fetch_from_holders};
 use crate::entries::job::{File, Job};
 
 /// The pauses between the attempts at a file, and then between the passes over all files.
@@ -97,7 +97,7 @@ pub(super) async fn run(
             };
         }
         jobs.local.lock().entry(id).or_default().is_secured = problem.is_none();
-        super::catalogue::enter_jobs(&jobs).await;
+        super::name_import::enter_jobs(&jobs).await;
         let has_failed = problem.is_some();
         // While the asking host still reads, a missing copy is no loss.
         problem.take_if(|it| *it == Problem::NoCopy && !job.is_listed);
@@ -382,7 +382,7 @@ async fn copy_displaced(
         may_be_private: true,
     };
     let offered = if job.spec.is_pin {
-        holders::ask(jobs, job, wanted).await
+        fetch_from_holders::ask(jobs, job, wanted).await
     } else {
         None
     };

@@ -11,13 +11,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::names::{NameMatch, NameQuery, named};
+use super::name_matching::{NameMatch, NameQuery, named};
 use super::status::survey;
 use super::status::view::JobView;
-use super::{Jobs, keeping};
-use crate::actor::Actor;
+use super::{Jobs, retention};
+use crate::command_author::Actor;
 use crate::entries::job::{Job, Spec, key_of};
-use crate::entries::{draft, owner};
+use crate::entries::{apply_marker, draft};
 use crate::error::Error;
 use crate::record::Written;
 
@@ -244,12 +244,12 @@ pub(crate) async fn cancel(
         .job
         .parse()
         .ok()
-        .filter(|id| keeping::is_orphan(&jobs, *id))
+        .filter(|id| retention::is_orphan(&jobs, *id))
     {
         let entries = actor
             .write(&jobs.record, vec![draft(key_of(id), None::<&()>)?])
             .await?;
-        keeping::wait_for_release(&jobs, id).await;
+        retention::wait_for_release(&jobs, id).await;
         return Ok(Written::of(&jobs.record, &entries));
     }
     let (found, kind) = if request.only_pins {
@@ -289,12 +289,12 @@ pub(crate) async fn cancel(
     let entries = actor.write(&jobs.record, drafts).await?;
     jobs.refresh();
     for job in &pins {
-        keeping::wait_for_release(&jobs, job.id).await;
+        retention::wait_for_release(&jobs, job.id).await;
     }
     let mut written = Written::of(&jobs.record, &entries);
     if !pins.is_empty() {
         let ends = pins.iter().zip(&views).flat_map(|(job, view)| {
-            let reminder = owner::reminder(&job.entries[0].body);
+            let reminder = apply_marker::reminder(&job.entries[0].body);
             [describe_end(&jobs, job, view)].into_iter().chain(reminder)
         });
         written.what = ends.collect::<Vec<_>>().join("\n");

@@ -3,28 +3,29 @@
 //! An operator's entry names the content and the hosts. The asking host reads the source and lists
 //! the files in entries of its own. Every host works out whether it is chosen, and copies the listed tasks from peers.
 //!
-//! - `state` has the jobs and their `status::progress`. `names` and `shares` find them by name, and `manage` ends them.
+//! - `state` has the jobs and their `status::progress`. `name_matching` and `share_jobs` find them by name, and `manage`
+//!   ends them.
 //! - `creation::request` checks a new job, `creation::resolve` finds its files and versions, `source` reads them, and
 //!   `source::list_writer` writes their list. `source::read_state` has the state of one file, and `source::retries` says when it is read again.
-//!   `source::restart` goes on with the jobs that an earlier process has left. `creation::hubs` settles the hub of a model.
-//! - `placement` chooses the hosts, and `ending` says when a job ends. Both are pure. `blocked` finds a job's block.
-//! - `keeping` has this host's holds, `copy` fetches the files, and `catalogue` remembers their names.
-//!   `versions` says which version of a file a job keeps, and `holders` gets that from the hosts that hold it.
+//!   `source::resume` goes on with the jobs that an earlier process has left. `creation::hubs` settles the hub of a model.
+//! - `placement` chooses the hosts, and `lifecycle` says when a job ends. Both are pure. `blocked` finds a job's block.
+//! - `retention` has this host's holds, `copy` fetches the files, and `name_import` remembers their names.
+//!   `versions` says which version of a file a job keeps, and `fetch_from_holders` gets that from the hosts that hold it.
 //! - `status::presence` answers `has`, and `status::private_readers` finds the private models that a user may read.
-//! - `status::survey` asks the chosen hosts how far they are, for users and for `status::refresh`, and `status::local` answers. `status::view` sums that
-//!   up, with a `status::forecast`. `status::findings` has what the list of problems says of jobs, such as their `status::stalls`.
+//! - `status::survey` asks the chosen hosts how far they are, for users and for `status::background_survey`, and `status::local` answers. `status::view` sums that
+//!   up, with a `status::forecast`. `status::health_findings` has what the list of problems says of jobs, such as their `status::stalls`.
 
 mod blocked;
-mod catalogue;
 mod copy;
 pub(crate) mod creation;
-pub(crate) mod ending;
-mod holders;
-pub(crate) mod keeping;
+mod fetch_from_holders;
+pub(crate) mod lifecycle;
 mod manage;
-mod names;
+mod name_import;
+mod name_matching;
 mod placement;
-pub(crate) mod shares;
+pub(crate) mod retention;
+pub(crate) mod share_jobs;
 pub(crate) mod source;
 mod state;
 pub(crate) mod status;
@@ -33,15 +34,15 @@ mod versions;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use self::catalogue::enter_jobs;
 pub use self::creation::request::{AuthorizedName, StartJob};
 pub(crate) use self::creation::request::{check_hosts, record_failure, start_job};
 pub(crate) use self::creation::resolve::patterns;
-pub(crate) use self::holders::{ServePinnedVersion, offer_version};
-pub(crate) use self::keeping::{ReadClock, check_clock, own_problem, read_clock};
+pub(crate) use self::fetch_from_holders::{ServePinnedVersion, offer_version};
 pub use self::manage::{CancelJob, ListJobs, ShowJob};
 pub(crate) use self::manage::{cancel, list, show};
-pub(crate) use self::names::without_version;
+pub(crate) use self::name_import::enter_jobs;
+pub(crate) use self::name_matching::without_version;
+pub(crate) use self::retention::{ReadClock, check_clock, own_problem, read_clock};
 pub(crate) use self::state::Jobs;
 pub(crate) use self::status::local::{JobsHere, jobs_here};
 pub(crate) use self::status::presence::has;
@@ -85,16 +86,17 @@ pub(crate) fn unsurveyed(
         .collect()
 }
 
-/// Starts this host's work on all jobs. The [`keeping`] has a start of its own.
+/// Starts this host's work on all jobs. The [`retention`] has a start of its own.
 pub(crate) fn start(record: &Arc<RecordStore>, data: &Path) -> Arc<Jobs> {
     let jobs = Arc::new(Jobs::new(record, data));
-    keeping::restore_entries(&jobs);
+    retention::restore_entries(&jobs);
     jobs.restore();
-    jobs.cx.spawn(status::refresh::run(Arc::clone(&jobs)));
-    holders::start(&jobs);
-    catalogue::start(&jobs);
-    jobs.cx.spawn(source::publicity::run(Arc::clone(&jobs)));
-    source::restart::resume(&jobs);
+    jobs.cx
+        .spawn(status::background_survey::run(Arc::clone(&jobs)));
+    fetch_from_holders::start(&jobs);
+    name_import::start(&jobs);
+    jobs.cx.spawn(source::public_check::run(Arc::clone(&jobs)));
+    source::resume::resume(&jobs);
     jobs.cx
         .spawn(source::list_writer::serve_older_members(Arc::clone(&jobs)));
     let (own, mut changes) = (Arc::clone(&jobs), record.subscribe());

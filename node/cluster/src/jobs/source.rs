@@ -1,11 +1,11 @@
 //! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
 
-pub(super) mod batch;
+pub(super) mod journal_batch;
 pub(crate) mod list_writer;
 pub(super) mod packs;
-pub(super) mod publicity;
+pub(super) mod public_check;
 pub(super) mod read_state;
-pub(super) mod restart;
+pub(super) mod resume;
 pub(super) mod retries;
 
 use std::collections::LinkedList;
@@ -20,7 +20,7 @@ use dfnode_content::File as Wanted;
 use dfnode_content::catalogue::Resolved;
 use dfnode_content::catalogue::notes::job::{ResolvedName, of_listings, of_read};
 use dfnode_node::get::{Caller, Fetch, GetError};
-use dfnode_node::hooks::{JobNote, ReplicaName, unconfirmed_for_job};
+use dfnode_node::internal_api::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
 use dfnode_source::is_web;
 use dfnode_source::pack::PackedFile;
@@ -32,19 +32,19 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use self::batch::Batch;
+use self::journal_batch::Batch;
 use self::list_writer::{GrowingList, write_notes};
 use self::packs::{Pack, Packs, return_to_packs};
 use self::read_state::ReadState;
 use self::retries::Retries;
-use super::keeping::source_error;
+use super::retention::source_error;
 use super::status::survey;
-use super::{Jobs, ending};
+use super::{Jobs, lifecycle};
 use crate::concurrency::InFlight;
 use crate::entries::draft;
 use crate::entries::job::{File, SourceProgress, feed_key, key_of};
 use crate::error::Error;
-use crate::fetch::{self, FetchEvent, StartedFetch, Watcher};
+use crate::fetch_and_hold::{self, FetchEvent, StartedFetch, Watcher};
 
 /// How often new files are listed. Each list costs every member a request, so the pause grows with their number.
 const LIST_PAUSE: Duration = Duration::from_millis(100);
@@ -425,9 +425,14 @@ async fn begin(
 ) -> Result<StartedFetch, GetError> {
     let request = request.in_background();
     let node = &jobs.cx.node;
-    match Box::pin(fetch::begin(node, caller, request.clone(), watch)).await {
+    match Box::pin(fetch_and_hold::begin(node, caller, request.clone(), watch)).await {
         Err(error) if error == unconfirmed_for_job() && takes_cached => {
-            let cached = Box::pin(fetch::begin(node, caller, request.unconfirmed(), watch));
+            let cached = Box::pin(fetch_and_hold::begin(
+                node,
+                caller,
+                request.unconfirmed(),
+                watch,
+            ));
             cached.await.map_err(|_| error)
         }
         begun => begun,
@@ -482,7 +487,7 @@ pub(super) async fn supervise(jobs: Arc<Jobs>, id: u32) {
         if view.done_bytes != best {
             (best, gained) = (view.done_bytes, Instant::now());
         }
-        if let Some(feed) = ending::of_preheat(&job, view, gained.elapsed(), unix_millis()) {
+        if let Some(feed) = lifecycle::of_preheat(&job, view, gained.elapsed(), unix_millis()) {
             return conclude(&jobs, id, &feed);
         }
         sleep(SURVEY_PAUSE).await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::internal_api::ReplicaName;
 use dfnode_node::store::{Store, TaskSummary, version_id};
 use dfnode_source::share::Address;
 use dfnode_tracker::{TaskId, VersionId};

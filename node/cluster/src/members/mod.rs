@@ -1,6 +1,6 @@
 //! Tells the members about this host, and keeps the `roster` of them current. `log` reports who comes and goes.
 
-pub(crate) mod declined;
+pub(crate) mod declined_jobs;
 pub(crate) mod label_set;
 pub(crate) mod label_sync;
 mod log;
@@ -62,7 +62,9 @@ impl Members {
             (own.label_sets.subscribe(), own.node_labels.subscribe());
         members.refresh(since).await;
         members.cx.spawn(label_sync::follow(Arc::clone(&members)));
-        members.cx.spawn(declined::follow(Arc::clone(&members)));
+        members
+            .cx
+            .spawn(declined_jobs::follow(Arc::clone(&members)));
         members.cx.spawn(async move {
             loop {
                 tokio::select! {
@@ -136,7 +138,7 @@ impl Members {
             label_hash: set.hash(),
             since,
             record_format: Some(1),
-            declined: declined::for_card(&self.declined.borrow()),
+            declined: declined_jobs::for_card(&self.declined.borrow()),
             version: Some(VERSION.to_owned()),
         };
         // The set has the host's own labels too, so they can make room for its hash.

@@ -47,7 +47,7 @@ pub(crate) struct MemberInfo {
     /// 2059bc71.
     #[serde(rename = "r", skip_serializing_if = "Option::is_none")]
     pub(crate) record_format: Option<u8>,
-    /// The jobs that it [cannot hold](super::declined).
+    /// The jobs that it [cannot hold](super::declined_jobs).
     #[serde(rename = "d", skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) declined: BTreeSet<u32>,
     /// The version of its node. A node without one cannot answer for the cluster's view.

@@ -9,7 +9,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskName};
-use dfnode_node::hooks::IfFull;
+use dfnode_node::internal_api::IfFull;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::TaskSummary;
 use dfnode_record::Entry;
@@ -19,8 +19,8 @@ use tokio::time::{sleep, timeout};
 use url::Url;
 
 use super::RecordStore;
+use super::blocked_files::{self, BlockedFiles};
 use super::removals::Outcome;
-use super::sweep::{self, BlockedFiles};
 use crate::entries::block::{MAX_ALSO, PREFIX, blocks, in_effect};
 
 /// The pause before another attempt at files whose callers or pins have yet to let go.
@@ -182,7 +182,7 @@ async fn find(
     let jobs = record.jobs();
     let find = move || {
         let policy = node.hooks().policy();
-        let mut covered = sweep::find(policy, &stored, &groups, &jobs);
+        let mut covered = blocked_files::find(policy, &stored, &groups, &jobs);
         let left = packs.into_iter().flatten();
         let left = left.filter_map(|it| Some((policy.check_url(&it.file).err()?, it.pack)));
         for (block, task) in left.chain(packed) {

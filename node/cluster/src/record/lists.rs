@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_base::private_file;
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_record::{Record, SHARE_PREFIX, child_key};
 use parking_lot::Mutex;
 use tokio::time::Instant;

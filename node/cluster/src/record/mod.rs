@@ -1,19 +1,19 @@
 //! This host's copy of the replicated [record](dfnode_record).
 //!
-//! - `store` owns it, `saved` keeps it on disk, `audit` logs its changes, and `sync` exchanges it with members.
-//! - `lists` keeps the long lists that entries name, and `list_sync` fetches them. `guarded_clock` checks the clock.
-//! - `blocks` and `removals` make the node obey those entries. `sweep` and `target_removal` find their files.
+//! - `store` owns it, `file_format` keeps it on disk, `audit` logs its changes, and `sync` exchanges it with members.
+//! - `lists` keeps the long lists that entries name, and `list_sync` fetches them. `expiry_watermark` checks the clock.
+//! - `blocks` and `removals` make the node obey those entries. `blocked_files` and `target_removal` find their files.
 
 mod apply_failures;
 pub(crate) mod audit;
+mod blocked_files;
 pub(crate) mod blocks;
-mod guarded_clock;
+mod expiry_watermark;
+pub(crate) mod file_format;
 pub(crate) mod list_sync;
 mod lists;
 pub(crate) mod removals;
-pub(crate) mod saved;
 mod store;
-mod sweep;
 pub(crate) mod sync;
 pub(crate) mod target_removal;
 

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_node::hooks::JobNote;
 use dfnode_node::identity::Identity;
+use dfnode_node::internal_api::JobNote;
 use dfnode_record::{Applied, Budget, Entry, PublicKey, Record, Signer, UnsignedEntry};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
@@ -25,15 +25,15 @@ use tracing::warn;
 
 use super::apply_failures::ApplyFailures;
 use super::audit::Audit;
-use super::guarded_clock::GuardedClock;
+use super::expiry_watermark::GuardedClock;
+use super::file_format::{RecordFile, SavedRecord};
 use super::lists::{ListStore, ReferencedLists};
 use super::removals::{Outcome, Removals};
-use super::saved::{RecordFile, SavedRecord};
 use crate::context::Context;
 use crate::entries::job::{self, AllJobs, Files};
 use crate::entries::list::{List, ListId};
 use crate::entries::share::Share;
-use crate::entries::{describe, makes_room, owner};
+use crate::entries::{apply_marker, describe, makes_room};
 use crate::error::Error;
 use crate::members::Members;
 
@@ -190,7 +190,7 @@ impl RecordStore {
         let (record, now) = (self.lock(), unix_millis());
         for draft in &mut drafts {
             // An entry that an admin signs again keeps its owner.
-            draft.via = owner::mark(owner::of(draft), via);
+            draft.via = apply_marker::mark(apply_marker::of(draft), via);
             if draft.number == 0 {
                 draft.number = record.next_number(now, &draft.key);
             }

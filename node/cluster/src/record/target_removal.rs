@@ -10,7 +10,7 @@ use dfnode_content::catalogue::Catalogue;
 use dfnode_content::image::ImageName;
 use dfnode_node::Handle;
 use dfnode_node::get::{RemoveError, TaskView};
-use dfnode_node::hooks::{IfFull, UnpackError};
+use dfnode_node::internal_api::{IfFull, UnpackError};
 use dfnode_node::ops::{OpError, Principal, Removed};
 use dfnode_source::hubs::HubPath;
 use dfnode_source::share::{self, is_share};

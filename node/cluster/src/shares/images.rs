@@ -13,12 +13,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::PendingShares;
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{MAX_TTL, Share, check_blocks, claim};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::shares::{all, lookup};
+use crate::jobs::share_jobs::{all, lookup};
 
 /// The copies of an image on other hosts, unless its user names a number.
 pub const IMAGE_REPLICAS: usize = 2;

@@ -9,12 +9,12 @@ use dfnode_source::share::{Address, Name, Target, VersionLabel};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{PendingShares, versions};
-use crate::actor::Actor;
+use super::{PendingShares, version_retention};
+use crate::command_author::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{Share, claim};
 use crate::error::Error;
-use crate::jobs::shares::{
+use crate::jobs::share_jobs::{
     all, catch_up, is_meant, lookup, not_found, parse, versions_of, wait_for_other,
 };
 use crate::jobs::{JobView, Jobs};
@@ -246,12 +246,12 @@ pub(crate) async fn list(
     if let Some(target) = target.filter(|_| found.is_empty()) {
         return Err(not_found(&target));
     }
-    let mut pins = versions::views(&shares, &found).await;
+    let mut pins = version_retention::views(&shares, &found).await;
     let mut notes = Vec::new();
     if request.id.is_some()
         && let Some(((_, share), pin)) = found.last().zip(pins.last_mut())
     {
-        Box::pin(versions::settle(&shares, share, pin)).await;
+        Box::pin(version_retention::settle(&shares, share, pin)).await;
         notes = shares.versions.notes(share.id);
     }
     let view = |((_, share), pin): ((Arc<Job>, Share), JobView)| ShareView {

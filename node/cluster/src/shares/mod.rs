@@ -2,25 +2,27 @@
 //!
 //! A share is a [pin](crate::jobs) that needs no role. The sharer's host is its asking host, and always holds it.
 //!
-//! - `offer` takes a user's open files, and `publish` writes the share that they make up, under a key from `slots`.
-//! - `claims` asks the members before a name is first used.
+//! - `offered_files` takes a user's open files, and `publish` writes the share that they make up, under a key from
+//!   `key_allocation`.
+//! - `name_claims` asks the members before a name is first used.
 //! - `images` has the rights to the names of images, and finds their versions for the proxy.
 //! - `manage` finds and lists shares, and `unshare` ends them.
 //! - `renewals` leads from the id of a share to that of the same content shared again.
-//! - `versions` ends a name's earlier versions, for `--keep` and for room. `acknowledged` saves which of them were ready.
-//! - `upkeep` removes the files of shares that have ended or are blocked.
+//! - `version_retention` ends a name's earlier versions, for `--keep` and for room. `replicated_versions` saves which of
+//!   them were ready.
+//! - `expiry` removes the files of shares that have ended or are blocked.
 
-mod acknowledged;
-mod claims;
+mod expiry;
 mod images;
+mod key_allocation;
 mod manage;
-mod offer;
+mod name_claims;
+mod offered_files;
 mod publish;
 mod renewals;
-mod slots;
+mod replicated_versions;
 mod unshare;
-mod upkeep;
-mod versions;
+mod version_retention;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,8 +31,8 @@ pub(crate) use self::images::check as check_image;
 pub use self::images::{CheckImage, IMAGE_REPLICAS};
 pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
 pub(crate) use self::manage::{find, list};
-pub use self::offer::{OfferFile, OfferedFile, OfferedFiles};
-pub(crate) use self::offer::{PendingShares, offer_file};
+pub use self::offered_files::{OfferFile, OfferedFile, OfferedFiles};
+pub(crate) use self::offered_files::{PendingShares, offer_file};
 pub(crate) use self::publish::publish;
 pub use self::publish::{Publish, Published, SharedPart};
 pub use self::unshare::Unshare;
@@ -42,14 +44,15 @@ use crate::jobs::Jobs;
 pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<PendingShares> {
     let shares = Arc::new(PendingShares {
         jobs: Arc::clone(jobs),
-        offers: offer::OffersByUser::default(),
+        offers: offered_files::OffersByUser::default(),
         renewals: renewals::Renewals::default(),
-        versions: versions::Versions::load(data),
+        versions: version_retention::Versions::load(data),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });
     images::offer(jobs);
-    upkeep::start(&shares);
-    jobs.cx.spawn(versions::follow(Arc::clone(&shares)));
+    expiry::start(&shares);
+    jobs.cx
+        .spawn(version_retention::follow(Arc::clone(&shares)));
     shares
 }

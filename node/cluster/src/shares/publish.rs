@@ -7,7 +7,7 @@ use std::time::Duration;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
-use dfnode_node::hooks::ReplicaName;
+use dfnode_node::internal_api::ReplicaName;
 use dfnode_record::{SHARE_PREFIX, SecretKey, Signer as _, UnsignedEntry, shares_of};
 use dfnode_source::share::{Address, Name, VersionLabel};
 use schemars::JsonSchema;
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::PendingShares;
 use super::images::{IMAGE_REPLICAS, check_publisher};
+use super::key_allocation::{displaced, slot};
 use super::manage::{check_owner, is_owner, is_owner_key};
-use super::slots::{displaced, slot};
-use super::versions::{self, DroppableVersion};
-use crate::actor::Actor;
+use super::version_retention::{self, DroppableVersion};
+use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::{File, Files, IDS, SourceProgress, feed_key, new_id};
 use crate::entries::share::{
@@ -137,7 +137,7 @@ async fn write(
     let (jobs, record) = (&shares.jobs, &shares.jobs.record);
     let address = request.check().map_err(Error::Invalid)?;
     let files = files_of(jobs, &request.parts)?;
-    let _held = Box::pin(jobs::keeping::TemporaryHold::take(
+    let _held = Box::pin(jobs::retention::TemporaryHold::take(
         jobs,
         actor.caller().uid,
         &files,
@@ -146,7 +146,11 @@ async fn write(
     if request.replicas.is_some_and(|count| count > 0) || request.image().is_some() {
         jobs.members.await_newcomers().await;
     }
-    let is_witnessed = Box::pin(super::claims::is_witnessed(jobs, request.name.as_ref())).await;
+    let is_witnessed = Box::pin(super::name_claims::is_witnessed(
+        jobs,
+        request.name.as_ref(),
+    ))
+    .await;
     // Two commands must not take one slot, or one name.
     let turn = shares.publishing.lock().await;
     let share = next_version(jobs, actor, request, address, is_witnessed)?;
@@ -159,7 +163,7 @@ async fn write(
     Box::pin(jobs::check_clock(jobs, &share)).await?;
     let given_up = Box::pin(make_way(shares, &share, &files, request.ttl)).await?;
     let (ended, ends) = ends(jobs, &share, &given_up.all);
-    let mut earlier = jobs::shares::all(jobs);
+    let mut earlier = jobs::share_jobs::all(jobs);
     earlier.retain(|(_, old)| ended.contains(&old.id));
     for (_, old) in &earlier {
         shares.renewals.note(old, &share);
@@ -178,7 +182,7 @@ async fn write(
     let for_room = earlier
         .iter()
         .filter(|(_, old)| given_up.for_room.contains(&old.id));
-    let notes = for_room.map(|(_, old)| versions::tell(old, "this host"));
+    let notes = for_room.map(|(_, old)| version_retention::tell(old, "this host"));
     shares.versions.add(&share, &earlier, notes.collect());
     drop(turn);
     let (id, problem) = (share.id, jobs::own_problem(jobs, share.id).await);
@@ -210,8 +214,8 @@ async fn make_way(
     let earlier = new
         .name
         .as_ref()
-        .map_or_default(|name| jobs::shares::versions_of(jobs, name));
-    let mut spare = versions::spare(shares, &earlier).await;
+        .map_or_default(|name| jobs::share_jobs::versions_of(jobs, name));
+    let mut spare = version_retention::spare(shares, &earlier).await;
     spare.retain(|it| !new.repeats(&it.share));
     let mut spare = spare.into_iter();
     let mut given_up = DroppedVersions::default();
@@ -245,7 +249,7 @@ async fn make_way(
         let (mut ended, _) = ends(jobs, new, &given_up.all);
         let allowed = check_limits(shares, new, files, ttl, &ended);
         ended.extend(&replaced);
-        let fits = jobs::keeping::check_room(jobs, files, bytes, &Vec::from_iter(ended)).await;
+        let fits = jobs::retention::check_room(jobs, files, bytes, &Vec::from_iter(ended)).await;
         let Err(refusal) = allowed.and(fits) else {
             return Ok(given_up);
         };
@@ -294,7 +298,7 @@ fn next_version(
         is_secret: address.key.is_some(),
         name: request.name.clone(),
         label: request.label.clone().or_else(|| {
-            let versions = jobs::shares::versions_of(jobs, request.name.as_ref()?);
+            let versions = jobs::share_jobs::versions_of(jobs, request.name.as_ref()?);
             versions
                 .into_iter()
                 .find(|it| it.1.address == address)?
@@ -393,7 +397,7 @@ fn check_limits(
     ttl: Duration,
     ended: &BTreeSet<u32>,
 ) -> Result<(), Error> {
-    let mut all = jobs::shares::all(&shares.jobs);
+    let mut all = jobs::share_jobs::all(&shares.jobs);
     all.retain(|(job, _)| {
         job.asking_host == shares.jobs.cx.node.peer() && !ended.contains(&job.id)
     });

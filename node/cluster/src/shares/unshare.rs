@@ -12,12 +12,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::manage::{check_owner, is_owner, visible};
-use crate::actor::Actor;
-use crate::entries::end;
+use crate::command_author::Actor;
+use crate::entries::end_evidence;
 use crate::entries::share::{Share, remembered};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::shares::{is_meant, not_found};
+use crate::jobs::share_jobs::{is_meant, not_found};
 use crate::record::Written;
 
 /// Ends all versions of a name, or one share with an address. That needs its owner or an operator.
@@ -44,7 +44,7 @@ pub(crate) async fn unshare(
     request: Unshare,
 ) -> Result<Written, Error> {
     let advice = "`dfnode unpin` ends a pin, and `dfnode rm` removes cached files";
-    let target = crate::jobs::shares::parse(&request.share, advice)?;
+    let target = crate::jobs::share_jobs::parse(&request.share, advice)?;
     let found = choose(&jobs, &actor, &target, request.name.as_ref())?;
     for (_, share) in &found {
         check_owner(&jobs, &actor, request.owner_key.as_ref(), share, "end")?;
@@ -66,9 +66,11 @@ pub(crate) async fn unshare(
     }
     // The host of a dropped version ends it too, but may be down.
     if actor.has_role(record, Role::Operator) {
-        others.extend(end::of_dropped(&record.lock(), unix_millis(), |_, old| {
-            old.name == found[0].1.name && found.iter().all(|(_, it)| it.id != old.id)
-        }));
+        others.extend(end_evidence::of_dropped(
+            &record.lock(),
+            unix_millis(),
+            |_, old| old.name == found[0].1.name && found.iter().all(|(_, it)| it.id != old.id),
+        ));
     }
     let ends = [
         record.sign(&record.identity, &via, own),
@@ -77,7 +79,7 @@ pub(crate) async fn unshare(
     record.commit(|| Ok(ends.concat())).await?;
     jobs.refresh();
     for (_, share) in &found {
-        crate::jobs::keeping::wait_for_release(&jobs, share.id).await;
+        crate::jobs::retention::wait_for_release(&jobs, share.id).await;
     }
     let owner = &found[0].1.owner;
     if !is_logged && owner.uid != actor.caller().uid {

@@ -14,7 +14,7 @@ use dfnode_view::content::{File, Kind, Version};
 
 use super::View;
 use super::names::{self, ParsedUrl, is_public_image, kind_of};
-use super::packed::{self, HostContent};
+use super::packed_files::{self, HostContent};
 use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::jobs::pinned_ids;
@@ -35,14 +35,17 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
     let make = async move {
         let (groups, tasks) = tokio::join!(names::groups(&own.jobs, true), own.cx.node.tasks());
         let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
-        let (readers, versions) = (own.jobs.readers.keys(), crate::jobs::shares::all(&own.jobs));
+        let (readers, versions) = (
+            own.jobs.readers.keys(),
+            crate::jobs::share_jobs::all(&own.jobs),
+        );
         let store = own.cx.node.hooks().store();
         let inventory = spawn_blocking(move || {
             let Some(store) = store else {
                 return Inventory::default();
             };
             let pinned = pinned_ids(&store, &jobs);
-            let content = packed::expand(&store, tasks, groups, MAX_PACKED_FILES);
+            let content = packed_files::expand(&store, tasks, groups, MAX_PACKED_FILES);
             list(content, &shares, &versions, pinned, &readers)
         })
         .await

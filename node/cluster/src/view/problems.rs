@@ -10,21 +10,21 @@ use std::time::Duration;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::upstream::ListUnshared;
 use dfnode_node::control::Service as _;
-use dfnode_node::hooks::{Incident, Occurrences, RefreshMetrics};
+use dfnode_node::internal_api::{Incident, Occurrences, RefreshMetrics};
 use dfnode_node::metrics::Metric;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::disk_bytes;
+use dfnode_view::far_apart::Sites;
 use dfnode_view::hosts::HostState;
 use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
-use dfnode_view::sites::Sites;
-use dfnode_view::tree::TIME_LIMIT;
+use dfnode_view::query_tree::TIME_LIMIT;
 use dfnode_view::{Names, Summary, Text, size};
 use tokio::time::timeout;
 
 use super::downloads::{HostDownloads, Scope, Visibility};
-use super::{View, members, sites};
+use super::{View, far_apart, members};
 use crate::context::Config;
-use crate::jobs::status::findings::NOT_HERE;
+use crate::jobs::status::health_findings::NOT_HERE;
 use crate::problems::{KUBELET_PERCENT, of_warning, platform};
 
 const PROBLEMS: Metric = Metric::new(
@@ -207,7 +207,7 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
     if let Some(far_apart) = Sites::of(&summary.distances) {
         // The copies between the sites fill the links that the source needs too.
         all.retain(|it| it.kind != ProblemKind::SlowSource || !far_apart.cost_copies());
-        common.push(sites::finding(&roster, &far_apart));
+        common.push(far_apart::finding(&roster, &far_apart));
     }
     // A host that reports a pin knows the cause better.
     let of_jobs = view.jobs.common_findings().into_iter();
@@ -242,7 +242,7 @@ pub(crate) async fn here(view: &View, who: Principal) -> Vec<Problem> {
         .filter(|(at, _)| at.elapsed() < SILENCE_MEMORY);
     let mut summary = Summary {
         silent: silent.map_or_default(|(_, hosts)| hosts),
-        distances: sites::own_report(view),
+        distances: far_apart::own_report(view),
         ..Summary::default()
     };
     if let Ok(findings) = timeout(TIME_LIMIT, Box::pin(own)).await {

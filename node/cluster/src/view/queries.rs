@@ -10,16 +10,16 @@ use dfnode_node::ops::Principal;
 use dfnode_record::Role;
 use dfnode_view::downloads::Download;
 use dfnode_view::hosts::HostState;
+use dfnode_view::query_tree::Scope;
 use dfnode_view::replies::Asked;
-use dfnode_view::tree::Scope;
 use dfnode_view::{Question, Summary};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::cache::{ClusterReply, Key};
 use super::downloads::Visibility;
-use super::gather::{MAX_KNOWN, RoleProof, SummaryRequest, ask_members};
-use super::{View, local, members};
-use crate::actor::Actor;
+use super::scatter_gather::{MAX_KNOWN, RoleProof, SummaryRequest, ask_members};
+use super::{View, local_answer, members};
+use crate::command_author::Actor;
 use crate::error::Error;
 
 /// Somebody who may look.
@@ -114,8 +114,8 @@ impl Viewer {
                 who: self.who(),
                 known: Vec::new(),
             };
-            let own = timeout(time, Box::pin(local::summary(view, question, sight))).await;
-            summary = own.unwrap_or_else(|_| local::late(view, question));
+            let own = timeout(time, Box::pin(local_answer::summary(view, question, sight))).await;
+            summary = own.unwrap_or_else(|_| local_answer::late(view, question));
         }
         let private = summary.downloads.iter().filter(|it| it.subject.is_private);
         let known = private

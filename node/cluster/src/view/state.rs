@@ -9,11 +9,11 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::cache::{LazyList, RecentQueries};
-use super::clock::ClockCheck;
-use super::history::History;
+use super::clock_skew::ClockCheck;
+use super::cpu_pressure::ProcessorCheck;
 use super::inventory::Inventory;
 use super::names::NamesByTask;
-use super::processor::ProcessorCheck;
+use super::traffic_history::History;
 use crate::context::Context;
 use crate::jobs::Jobs;
 use crate::members::Members;

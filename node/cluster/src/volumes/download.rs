@@ -14,11 +14,11 @@ use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::capacity::ROOM_ADVICE;
 use super::layout::PinnedVersion;
-use super::room::ROOM_ADVICE;
 use crate::concurrency::InFlight;
 use crate::error::{Error, printable};
-use crate::fetch::{self, FetchEvent};
+use crate::fetch_and_hold::{self, FetchEvent};
 
 /// A file's request, and its length if a listing has named that.
 pub(super) type VolumeFile = (Fetch, Option<u64>);
@@ -104,7 +104,7 @@ async fn one(
         }
     };
     let hold = Mutex::new(UnsavedHold::new(ProtectedFrom::Removal));
-    let begun = fetch::begin(node, Caller::POD, request.clone(), &watch).await?;
+    let begun = fetch_and_hold::begin(node, Caller::POD, request.clone(), &watch).await?;
     let Some(fetched) = begun.finish(node, &hold, &watch).await? else {
         let what = format!(
             "a volume needs its files in the cache, but the source's response cannot be cached, or there is no space; for space, {ROOM_ADVICE}"

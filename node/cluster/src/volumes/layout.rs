@@ -6,7 +6,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use dfnode_node::hooks::HoldError;
+use dfnode_node::internal_api::HoldError;
 use dfnode_node::store::{Store, UnsavedHold};
 use dfnode_tracker::{TaskId, VersionId};
 

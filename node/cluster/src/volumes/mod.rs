@@ -1,8 +1,8 @@
 //! The daemon's side of pods' volumes. The driver, `dfnode csi`, asks for them and mounts them.
 //!
-//! - `attempts` runs the preparation of each volume in the background, so that it outlives the driver's request.
-//! - `gather` finds the files with the pod's credential, `room` checks their size, and `download` gets each.
-//! - `layout` says what the pod will see, and `trees` keeps that on the disk, once for all pods, under a hold.
+//! - `preparation` runs the preparation of each volume in the background, so that it outlives the driver's request.
+//! - `resolve_files` finds the files with the pod's credential, `capacity` checks their size, and `download` gets each.
+//! - `layout` says what the pod will see, and `mounted_folders` keeps that on the disk, once for all pods, under a hold.
 //!
 //! # From a call to a mount
 //!
@@ -29,15 +29,15 @@
 //! volumes every 10 s. It ends those whose mount point is gone, or has had no mount for a minute. The daemon never ends
 //! one by itself.
 
-mod attempts;
+mod capacity;
 mod download;
-mod gather;
 mod layout;
+mod mounted_folders;
+mod preparation;
 mod request;
-mod room;
-mod trees;
+mod resolve_files;
 
-pub(crate) use self::attempts::{Volumes, list, prepare, release};
 pub use self::layout::LAYERS;
+pub use self::mounted_folders::FOLDER;
+pub(crate) use self::preparation::{Volumes, list, prepare, release};
 pub use self::request::{ListVolumes, PrepareVolume, ReleaseVolume, VolumeState};
-pub use self::trees::FOLDER;

@@ -1,6 +1,6 @@
 //! The view of the whole cluster from any node, without sockets or clocks.
 //!
-//! A [`Question`] travels down a tree of members, which [`tree`] lays out. Each member merges its own [`Summary`] with
+//! A [`Question`] travels down a tree of members, which [`query_tree`] lays out. Each member merges its own [`Summary`] with
 //! those of its children, so every reply is bounded, however many hosts it covers.
 //!
 //! - [`hosts`], [`content`], [`downloads`], [`problems`] and [`traffic`] have the parts of a summary.
@@ -8,19 +8,19 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 
+mod bottleneck;
 pub mod content;
+pub mod download_waves;
 pub mod downloads;
-mod explanation;
+pub mod far_apart;
 pub mod hosts;
 pub mod problems;
+pub mod query_tree;
 pub mod replies;
-pub mod sites;
 mod summary;
 mod text;
 pub mod traffic;
-pub mod tree;
-pub mod waves;
 
-pub use explanation::sort_for_why;
+pub use bottleneck::sort_for_why;
 pub use summary::{MAX_OVERVIEW_BYTES, OVERVIEW_DOWNLOADS, Question, Summary};
 pub use text::{Names, Text, counted, size};

@@ -1,7 +1,7 @@
 //! The one list of what is wrong, which every view shows. Hosts report [`Finding`]s, and the asking node merges them
 //! and turns each into a [`Problem`].
 
-mod words;
+mod messages;
 
 use std::cmp::Reverse;
 

@@ -16,13 +16,13 @@ use dfnode_gossip::PeerId;
 use serde::{Deserialize, Serialize};
 
 use crate::content::{self, Page, Query};
+use crate::download_waves;
 use crate::downloads::{self, Download, MAX_RUNS, Spread, State};
+use crate::far_apart::{Distances, MAX_REPORTS};
 use crate::hosts::{Cache, Host, Load};
 use crate::problems::{self, Finding, MAX_PROBLEMS};
-use crate::sites::{Distances, MAX_REPORTS};
 use crate::text::{Names, Text, add, merge_rows};
 use crate::traffic::{Rates, Savings, Span, Traffic};
-use crate::waves;
 
 /// The limit on one reply for the overview. The asking node gets at most [`FAN_OUT`](crate::tree::FAN_OUT) of them.
 pub const MAX_OVERVIEW_BYTES: usize = 56_000;
@@ -148,7 +148,7 @@ impl Summary {
         self.content.merge(other.content);
         add(&mut self.running, other.running);
         add(&mut self.private, other.private);
-        waves::merge(&mut self.downloads, other.downloads);
+        download_waves::merge(&mut self.downloads, other.downloads);
         self.has_more |= other.has_more;
         self.spread.merge(other.spread);
         self.cut_for(question);
@@ -193,7 +193,7 @@ impl Summary {
             // A failed file must not be lost among thousands of later ones.
             self.downloads.sort_by_key(|it| it.state);
         }
-        self.has_more |= waves::cut(&mut self.downloads, files, each);
+        self.has_more |= download_waves::cut(&mut self.downloads, files, each);
         self.down
             .sort_by_key(|host| std::cmp::Reverse(host.down_since_unix_ms));
         self.down.truncate(rows.min(MAX_DOWN));
@@ -209,7 +209,7 @@ impl Summary {
 mod tests {
     use super::*;
     use crate::problems::ProblemKind;
-    use crate::tree::FAN_OUT;
+    use crate::query_tree::FAN_OUT;
 
     #[test]
     fn the_longest_texts_still_fit_an_overview() {

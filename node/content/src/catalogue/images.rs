@@ -20,10 +20,10 @@ use url::Url;
 use super::Catalogue;
 use super::entry::{Entry, EntryHeader, EntryKind, Item, Provenance};
 use super::entry_store::EntryStore;
-use super::marks::{self, LookupOnly};
+use super::unwanted_names::{self, LookupOnly};
 use crate::image::ImageName;
 use crate::image::manifest::{listed, own_platform};
-use crate::registry::images::ImagePart;
+use crate::registry::image_notes::ImagePart;
 use crate::registry::probe::MAX_MANIFEST_BYTES;
 use crate::registry::tasks_at;
 
@@ -53,10 +53,10 @@ impl Catalogue {
         let is_lookup = request.extensions().get::<LookupOnly>().is_some();
         self.write(move |shelf| {
             if let Some(bytes) = bytes.as_ref().filter(|_| is_lookup) {
-                return marks::put_lookup(shelf, &name, &digest, bytes);
+                return unwanted_names::put_lookup(shelf, &name, &digest, bytes);
             }
-            marks::clear(shelf, &name);
-            marks::clear(shelf, &name.at(&digest));
+            unwanted_names::clear(shelf, &name);
+            unwanted_names::clear(shelf, &name.at(&digest));
             if let Some(bytes) = bytes {
                 put_manifest(shelf, &name.at(&digest), &bytes)?;
             }
@@ -215,7 +215,7 @@ pub(super) fn adopt(
     {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    marks::clear(shelf, name);
+    unwanted_names::clear(shelf, name);
     put_manifest(shelf, name, &bytes)
 }
 
@@ -244,7 +244,7 @@ pub(super) fn put_tag(
     if name.digest().is_some() {
         return Ok(());
     }
-    marks::clear(shelf, name);
+    unwanted_names::clear(shelf, name);
     shelf.put(
         &head(name.to_string(), EntryKind::Version(digest.to_owned())),
         &[],

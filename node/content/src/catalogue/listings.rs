@@ -5,7 +5,7 @@ use std::io;
 use dfnode_api::access::task_of;
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::{ContentName, Fetch, SourcePolicy};
-use dfnode_node::hooks::Observer;
+use dfnode_node::internal_api::Observer;
 use dfnode_source::hubs::{self, HubPath};
 use dfnode_source::{Entry as Listed, Page, is_web, normalize, served_at};
 use dfnode_tracker::TaskId;
@@ -14,7 +14,7 @@ use url::Url;
 
 use super::entry::{Entry, EntryHeader, EntryKind, Item, Provenance, below};
 use super::entry_store::EntryStore;
-use super::{Catalogue, marks};
+use super::{Catalogue, unwanted_names};
 use crate::target::{key_of_place, key_of_url};
 use crate::{Target, moved};
 
@@ -45,7 +45,7 @@ impl Observer for Catalogue {
             self.write(move |shelf| {
                 let branch = key_of_place(&place.at(&revision, ""));
                 if request.source != SourcePolicy::Never
-                    || shelf.named(&branch).iter().all(marks::is_mark)
+                    || shelf.named(&branch).iter().all(unwanted_names::is_mark)
                 {
                     put_branch(shelf, &place, &revision, &head.witness, unix_millis())?;
                 }
@@ -78,12 +78,12 @@ impl Catalogue {
         let (name, own) = (target.top(), target.top());
         let before = self.with_disk(move |shelf, _| shelf.named(&own)).await;
         let listed = listing.await;
-        let mark = before.iter().find(|it| marks::is_mark(it));
+        let mark = before.iter().find(|it| unwanted_names::is_mark(it));
         if before.is_empty() || mark.is_some() {
             let form = mark.map_or(EntryKind::LookedUp, |it| it.head.form.clone());
             self.write(
                 move |shelf| match shelf.named(&name).iter().find_map(Entry::version) {
-                    Some(_) => marks::mark(shelf, name, form),
+                    Some(_) => unwanted_names::mark(shelf, name, form),
                     None => Ok(()),
                 },
             )
@@ -121,8 +121,9 @@ impl Catalogue {
         let (page, local) = (page.clone(), self.local.clone());
         self.write(move |shelf| {
             // An answer from the notes may be older than what the source has told this host.
-            let is_news =
-                |name: &str| !page.is_unconfirmed() || shelf.named(name).iter().all(marks::is_mark);
+            let is_news = |name: &str| {
+                !page.is_unconfirmed() || shelf.named(name).iter().all(unwanted_names::is_mark)
+            };
             if !is_news(&head.name) {
                 return Ok(());
             }
@@ -164,7 +165,7 @@ pub(super) fn put_branch(
     unix_ms: u64,
 ) -> io::Result<()> {
     for revision in [branch, &place.revision] {
-        marks::clear_revision(shelf, &key_of_place(&place.at(revision, "")));
+        unwanted_names::clear_revision(shelf, &key_of_place(&place.at(revision, "")));
     }
     if branch == place.revision {
         return Ok(());

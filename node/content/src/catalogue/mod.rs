@@ -4,12 +4,12 @@
 //! access to content. A lost entry costs a question to the source, so entries are not synced.
 //!
 //! - `entry` is the format, and `entry_store` keeps the entries within their bounds.
-//! - `images` and `listings` write and read the entries of images, and of folders and models. `jobs` writes those
+//! - `images` and `listings` write and read the entries of images, and of folders and models. `job_entries` writes those
 //!   of a job's names.
-//! - `marks` sets apart the images and models that were removed or only asked about.
-//! - `presence` says whether this host has all of a target, and `search` compares entries with the cache for that.
-//! - `rule` decides what a name means while its source is down.
-//! - `groups` lists the cached files by target.
+//! - `unwanted_names` sets apart the images and models that were removed or only asked about.
+//! - `presence` says whether this host has all of a target, and `cache_match` compares entries with the cache for that.
+//! - `name_resolution` decides what a name means while its source is down.
+//! - `named_versions` lists the cached files by target.
 //! - [`notes`] is the part that members share. Unlike the entries, it answers callers while a source is down.
 //!
 //! # What writes an entry
@@ -39,19 +39,19 @@
 //! would use. If the asker names no endpoint, its own entries count too, and so do those of root, the proxy and jobs.
 //! The name of an image contains its registry, so images have only one witness.
 
+mod cache_match;
 mod entry;
 mod entry_store;
-mod groups;
 mod images;
-mod jobs;
+mod job_entries;
 mod listings;
-mod marks;
+pub(crate) mod name_resolution;
+mod named_versions;
 pub mod notes;
 mod presence;
-pub(crate) mod rule;
-mod search;
 #[cfg(test)]
 mod tests;
+mod unwanted_names;
 
 use std::any::Any;
 use std::io;
@@ -60,18 +60,18 @@ use std::time::Duration;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::Handle;
-use dfnode_node::hooks::ObserverHandle;
+use dfnode_node::internal_api::ObserverHandle;
 use dfnode_node::store::Store;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
+pub use self::cache_match::Presence;
 use self::entry_store::EntryStore;
-pub use self::groups::{NamedVersion, VersionFile};
-pub use self::jobs::{JobFile, JobFiles, Resolved};
-pub(crate) use self::marks::LookupOnly;
+pub use self::job_entries::{JobFile, JobFiles, Resolved};
+pub use self::named_versions::{NamedVersion, VersionFile};
 pub use self::presence::look_for;
-pub use self::search::Presence;
-use crate::registry::pending::PendingNotes;
+pub(crate) use self::unwanted_names::LookupOnly;
+use crate::registry::pending_notes::PendingNotes;
 use crate::upstream::{ExpiringMap, KeyedLocks};
 
 /// The catalogue's place in the data folder.

@@ -10,9 +10,9 @@ use dfnode_source::{is_web, normalize, served_at};
 use dfnode_tracker::TaskId;
 use url::{Position, Url};
 
+use super::cache_match::{EntryVisibility, Presence};
 use super::entry::Item;
 use super::listings::source_of;
-use super::search::{EntryVisibility, Presence};
 use super::{Catalogue, images};
 use crate::Target;
 use crate::image::ImageName;

@@ -7,10 +7,10 @@ use dfnode_node::ops::Principal;
 use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
+use super::cache_match::EntryVisibility;
 use super::entry::{EntryHeader, EntryKind, Item, Provenance};
 use super::entry_store::EntryStore;
-use super::groups::counts_for_operators;
-use super::search::EntryVisibility;
+use super::named_versions::counts_for_operators;
 
 fn shelf() -> (TempDir, EntryStore) {
     let folder = tempfile::tempdir().unwrap();

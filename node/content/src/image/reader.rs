@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dfnode_http::{Body, copy};
 use dfnode_node::Handle;
 use dfnode_node::get::{Fetch, GetError, SourcePolicy};
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_node::outbound::Allowlist;
 use dfnode_tracker::Digest;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap, HeaderValue, USER_AGENT};
@@ -24,9 +24,9 @@ use super::name::ImageName;
 use crate::catalogue::LookupOnly;
 use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, AuthorizationResult};
-use crate::registry::outage::StaleMarker;
-use crate::registry::recording::{self, AnonymousToken};
-use crate::registry::{Base, ContentPath, RegistryState, for_job, manifest, probe, tag};
+use crate::registry::outage_notes::{self, AnonymousToken};
+use crate::registry::stale_if_error::StaleMarker;
+use crate::registry::{Base, ContentPath, RegistryState, job_notes, manifest, probe, tag_history};
 use crate::upstream::credential::{Credential, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
 
@@ -172,14 +172,14 @@ impl ImageReader {
     pub(crate) async fn notes(&self, parts: &[&ImagePart]) -> Vec<JobNote> {
         let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
         let parts: Vec<_> = parts.iter().map(|part| self.path(part)).collect();
-        for_job::notes(&self.registries, &self.name.origin, &named, &parts).await
+        job_notes::notes(&self.registries, &self.name.origin, &named, &parts).await
     }
 
     /// The claims of a job that has just listed these `parts`.
     pub(crate) async fn claims(&self, parts: &[&ImagePart]) -> Vec<JobNote> {
         let node = &self.registries.client.node;
         let platforms = self.platforms.get_or_init(Vec::new);
-        tag::for_job(node, &self.name, parts, platforms, self.is_unconfirmed()).await
+        tag_history::for_job(node, &self.name, parts, platforms, self.is_unconfirmed()).await
     }
 
     pub(crate) fn is_unconfirmed(&self) -> bool {
@@ -192,7 +192,7 @@ impl ImageReader {
             return Some(false);
         }
         let named = format!("{}/manifests/{}", self.name.folder, self.name.reference);
-        for_job::is_private(&self.registries, &self.name.origin, &named).await
+        job_notes::is_private(&self.registries, &self.name.origin, &named).await
     }
 
     /// The URL of a part.
@@ -371,7 +371,7 @@ impl ImageReader {
         if current.value.as_ref() == request.headers().get(AUTHORIZATION) {
             let answered = self.answer(head.headers).await;
             if matches!(answered, Err(GetError::SourceRefused { .. })) {
-                recording::saw(&self.registries, &self.name.origin, request, None);
+                outage_notes::saw(&self.registries, &self.name.origin, request, None);
             }
             *current = answered?;
         }

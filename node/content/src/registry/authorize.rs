@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::authorization_cache::Key;
-use super::outage::{HasAlternative, Responder, WasAuthorized};
 use super::probe::ProbeResponse;
+use super::stale_if_error::{HasAlternative, Responder, WasAuthorized};
 use super::timeouts::ArrivalTime;
-use super::{ContentPath, RegistryState, probe, recording};
+use super::{ContentPath, RegistryState, outage_notes, probe};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, url_of};
 
@@ -101,7 +101,7 @@ pub async fn check(
             };
             let length = content.length;
             registries.authorizations.add(key, length);
-            recording::saw(registries, origin, request, Some(content));
+            outage_notes::saw(registries, origin, request, Some(content));
             let held = held(last.answer.status(), last.answer.headers());
             let has_one_byte = length > 1 && matches!(held, Held::Part { last: 0, .. });
             match claim.filter(|_| !has_one_byte) {

@@ -17,9 +17,9 @@ use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::images::DescribedContent;
-use super::outage::{self, HasAlternative, Responder};
-use super::{ContentPath, RegistryState, probe, recording};
+use super::image_notes::DescribedContent;
+use super::stale_if_error::{self, HasAlternative, Responder};
+use super::{ContentPath, RegistryState, outage_notes, probe};
 use crate::catalogue::Catalogue;
 use crate::image::manifest::Manifest;
 use crate::upstream::credential::for_source;
@@ -62,7 +62,7 @@ pub async fn fetch(
     let asking = probe::ask(registries, origin, request, deadline, send);
     let asked = Instant::now();
     let (mut answer, source) = match Box::pin(asking).await {
-        Responder::Notes(content) => (outage::head_of(&content), SourcePolicy::Never),
+        Responder::Notes(content) => (stale_if_error::head_of(&content), SourcePolicy::Never),
         Responder::Registry(answered) => match *answered {
             Ok(last) => (last.answer, SourcePolicy::Auto),
             Err(error) if error.is_unreachable() || error.is_untrusted() => {
@@ -170,11 +170,11 @@ pub(crate) async fn remember(
         .await;
     if is_confirmed {
         if let Some(request) =
-            recording::by_digest(request, &content.digest).filter(|_| path.is_tag())
+            outage_notes::by_digest(request, &content.digest).filter(|_| path.is_tag())
         {
-            recording::saw(registries, origin, &request, Some(content.clone()));
+            outage_notes::saw(registries, origin, &request, Some(content.clone()));
         }
-        recording::saw(registries, origin, request, Some(content));
+        outage_notes::saw(registries, origin, request, Some(content));
     }
 }
 

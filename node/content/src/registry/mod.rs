@@ -6,26 +6,26 @@
 )]
 
 pub mod anonymous;
+mod api_root;
 pub mod authorization_cache;
 pub mod authorize;
-mod base;
-pub(crate) mod for_job;
-pub mod images;
+pub mod image_notes;
+pub(crate) mod job_notes;
 pub mod manifest;
-pub mod outage;
+pub mod outage_notes;
 mod path;
-pub(crate) mod pending;
+pub(crate) mod pending_notes;
 pub mod probe;
-pub mod publicity;
-pub mod recording;
-pub(crate) mod tag;
+pub mod public_check;
+pub mod stale_if_error;
+pub(crate) mod tag_history;
 pub mod timeouts;
 
 use std::sync::Arc;
 
+pub use self::api_root::Base;
 use self::authorization_cache::{AuthorizationCache, Key};
-pub use self::base::Base;
-use self::images::Images;
+use self::image_notes::Images;
 pub use self::path::{ContentPath, tasks_at};
 use crate::upstream::{Client, KeyedLocks};
 

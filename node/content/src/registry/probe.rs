@@ -19,8 +19,8 @@ use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::images::DescribedContent;
-use super::outage::{self, Responder};
+use super::image_notes::DescribedContent;
+use super::stale_if_error::{self, Responder};
 use super::{ContentPath, RegistryState};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
@@ -140,7 +140,7 @@ pub async fn ask<F: Future<Output = ProbeResponse>>(
     let client = &registries.client;
     let urgency = deadline.map_or(Urgency::Prompt, |_| Urgency::Question);
     let send = || redirect::in_turn(client, origin, request, urgency, &attempt);
-    let asked = Box::pin(outage::ask(
+    let asked = Box::pin(stale_if_error::ask(
         registries,
         origin,
         request,
@@ -171,7 +171,7 @@ pub async fn ask<F: Future<Output = ProbeResponse>>(
             }
         }
     };
-    Box::pin(outage::ask(registries, origin, request, waiting)).await
+    Box::pin(stale_if_error::ask(registries, origin, request, waiting)).await
 }
 
 /// Until when a client that comes now may wait for a busy registry.

@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
-use super::list::{File, List};
-use super::names::{in_list, on_disk};
+use super::file_list::{File, List};
+use super::path_encoding::{in_list, on_disk};
 
 /// How many links a path may lead through, as in Linux.
 const MAX_LINKS: usize = 40;

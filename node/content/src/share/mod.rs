@@ -6,24 +6,24 @@
 //! The sharer turns a [`Tree`] into parts. A receiver fills the draft of an [`OutputFolder`], and [`Unpacker`]s write the
 //! small files while their packs arrive.
 
+mod downloaded_files;
+mod file_list;
+mod folder_scan;
 mod inner_path;
-mod list;
-mod names;
 mod output;
-mod received;
+mod path_encoding;
 #[cfg(test)]
 mod tests;
-mod tree;
 mod unpack;
 
 use std::io;
 use std::path::Path;
 
+pub use self::file_list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
+pub use self::folder_scan::{PartFiles, PartSource, Tree, open_file};
 pub use self::inner_path::InnerPath;
-pub use self::list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
-pub use self::names::on_disk;
 pub use self::output::OutputFolder;
-pub use self::tree::{PartFiles, PartSource, Tree, open_file};
+pub use self::path_encoding::on_disk;
 pub use self::unpack::Unpacker;
 
 /// Adds the path to an error's message.
@@ -37,7 +37,7 @@ fn invalid(path: &Path, what: &str) -> io::Error {
 }
 
 fn shown(path: &Path) -> String {
-    crate::destination::real(path)
+    crate::safe_output_path::real(path)
         .to_string_lossy()
         .replace(char::is_control, "?")
 }

@@ -16,13 +16,13 @@ use dfnode_tracker::{TaskId, VersionId};
 use rustix::fs::{CWD, RenameFlags, renameat_with, syncfs};
 use rustix::io::Errno;
 
-use super::list::MODE_BITS;
-use super::names::on_disk;
-use super::received::{ReceivedEntries, is_intact, stamp_of};
+use super::downloaded_files::{ReceivedEntries, is_intact, stamp_of};
+use super::file_list::MODE_BITS;
+use super::path_encoding::on_disk;
 use super::{File, List, Unpacker, at, invalid};
-use crate::destination::{HeldPath, real};
-use crate::replacement::{OWNER_BITS, check, copy_permissions};
-use crate::stamp;
+use crate::download_stamp;
+use crate::overwrite_check::{OWNER_BITS, check, copy_permissions};
+use crate::safe_output_path::{HeldPath, real};
 
 const LIST: &str = "list";
 /// The list of the version that is being put in place. While it exists, the draft may be the replaced version.
@@ -66,7 +66,7 @@ impl FileDestination {
     /// Sets the stamp, a second before the file's time.
     pub(super) fn stamp(&self) {
         // Without it the file is recognized by its digest.
-        let _ = stamp::set(&self.path, self.stamp.0, self.stamp.1);
+        let _ = download_stamp::set(&self.path, self.stamp.0, self.stamp.1);
     }
 }
 

@@ -11,7 +11,7 @@ use dfnode_http::{
 };
 use dfnode_node::Handle;
 use dfnode_node::get::{ByteStream, Caller, Fetch, GetError};
-use dfnode_node::hooks::Incident;
+use dfnode_node::internal_api::Incident;
 use futures::future::BoxFuture;
 use hyper::body::Body as _;
 use hyper::header::{CONNECTION, CONTENT_LENGTH, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
@@ -22,8 +22,8 @@ use tokio_util::task::TaskTracker;
 use url::Url;
 
 use super::connections::{Connections, is_unavailable};
-use super::heads::{as_http1, has_word};
-use super::hosts::{Hosts, IsRegistry};
+use super::headers::{as_http1, has_word};
+use super::known_hosts::{Hosts, IsRegistry};
 use super::tokens::Tokens;
 use super::{UpstreamError, body, strip, trace_parent};
 

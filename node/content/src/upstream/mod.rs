@@ -7,22 +7,22 @@
 )]
 
 pub mod body;
+mod bypass_report;
 mod client;
 mod connections;
 pub mod credential;
-mod heads;
-pub mod hosts;
+mod headers;
 mod keyed_lock;
+pub mod known_hosts;
 pub mod redirect;
 pub mod tokens;
 pub mod trace_parent;
-mod unshared;
 
 pub(crate) use self::client::ANSWER_LIMIT;
 pub use dfnode_http::ExpiringMap;
 
+pub use self::bypass_report::{ListUnshared, Unshared};
 pub use self::client::{Client, ClientConfig, Event};
 pub use self::connections::{Connections, UpstreamError, is_unavailable};
-pub use self::heads::{has_word, head, set, strip, url_of};
+pub use self::headers::{has_word, head, set, strip, url_of};
 pub use self::keyed_lock::{KeyGuard, KeyedLocks};
-pub use self::unshared::{ListUnshared, Unshared};

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use url::Url;
 
-use super::hosts::{Hosts, IsRegistry};
+use super::known_hosts::{Hosts, IsRegistry};
 use super::{ExpiringMap, KeyedLocks};
 
 /// Maximum number of token endpoints remembered.

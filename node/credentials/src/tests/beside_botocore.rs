@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use bytes::Bytes;
-use dfnode_source::amazon::{DEFAULT_REGION, region_of};
+use dfnode_source::aws_endpoints::{DEFAULT_REGION, region_of};
 use dfnode_source::{Auth, normalize, served_at};
 use dfnode_testkit::skip::skip_unless_ci;
 use hyper::{Request, Response};

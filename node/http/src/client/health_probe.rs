@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{HttpClient, HttpError, copy};
-use crate::classify::is_throttled;
 use crate::dial::CONNECT_LIMIT;
 use crate::origin::Origin;
+use crate::response_class::is_throttled;
 use crate::upstream_health::{
     Health, Incident, Incidents, OutageReason, OutageTimeout, PERIOD, ProbeSchedule, ProbeStage,
     says_down,

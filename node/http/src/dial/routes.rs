@@ -15,7 +15,7 @@ use tracing::warn;
 use super::http_proxy::HttpProxy;
 use super::no_proxy::DirectRule;
 use crate::origin::{Origin, Scheme};
-use crate::refusals::RefusalListener;
+use crate::refusal_listener::RefusalListener;
 use crate::upstream_health::{Health, Incidents};
 use crate::via::Via;
 

@@ -2,12 +2,12 @@
 //!
 //! A slow request is no evidence against its server. If something could stand in for a late answer, the node asks a
 //! *question* that concerns no content, on a new connection (`client/health_probe.rs`). The server is down once it has
-//! stayed silent for long enough (`watch.rs`). A question that fails only continues the silence, because a server may
+//! stayed silent for long enough (`probe_schedule.rs`). A question that fails only continues the silence, because a server may
 //! refuse a second connection and still answer on the first. Any answer to any request ends the silence, and also the
 //! entry in the list of problems (`incidents.rs`).
 
 mod incidents;
-mod watch;
+mod probe_schedule;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 
 pub use self::incidents::{Incident, Incidents, Occurrences};
-pub use self::watch::{OutageReason, OutageTimeout};
-pub(crate) use self::watch::{PERIOD, ProbeSchedule, ProbeStage};
-use crate::classify::classify;
+pub use self::probe_schedule::{OutageReason, OutageTimeout};
+pub(crate) use self::probe_schedule::{PERIOD, ProbeSchedule, ProbeStage};
 use crate::origin::Origin;
+use crate::response_class::classify;
 
 /// The limit on upstreams that are watched. A further one replaces the one that was asked longest ago.
 const MAX_WATCHED: usize = 256;

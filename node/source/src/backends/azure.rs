@@ -5,13 +5,13 @@ use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use url::Url;
 
-use super::object::Object;
+use super::object_url::Object;
 use crate::backend::Backend;
 use crate::backends::url_parts::with_query;
 use crate::backends::xml::{self, Fields};
 use crate::listing::{Page, bounded};
 use crate::request::auth::Auth;
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
 use crate::sign::{self, HttpRules, Signer};
 

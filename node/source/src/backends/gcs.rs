@@ -6,11 +6,11 @@ use dfnode_tracker::SourceFailure;
 use serde::Deserialize;
 use url::Url;
 
-use super::object::Object;
+use super::object_url::Object;
 use crate::backend::Backend;
 use crate::backends::url_parts::with_query;
 use crate::listing::{Page, bounded};
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;
 

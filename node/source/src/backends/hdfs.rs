@@ -12,10 +12,10 @@ use url::Url;
 use crate::backend::Backend;
 use crate::backends::url_parts::{self, DecodedUrl, below, encode_path, with_query};
 use crate::listing::{Entry, Page, bounded};
-use crate::ranged::{FileStat, Ranged};
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;
+use crate::unconditional_ranges::{FileStat, Ranged};
 
 /// A scheme: `swebhdfs` is for https, and the others are for http.
 pub(super) struct Hdfs(pub(super) &'static str);

@@ -2,13 +2,13 @@
 //!
 //! To add one, implement [`Backend`] in a new file of this folder and add it to [`BACKENDS`].
 
-pub mod amazon;
+pub mod aws_endpoints;
 mod azure;
 mod gcs;
 mod hdfs;
-mod object;
+mod object_url;
 mod s3;
-mod s3_relayed;
+mod s3_proxy_listing;
 pub(crate) mod url_parts;
 pub(crate) mod web;
 pub(crate) mod xml;
@@ -16,7 +16,7 @@ pub(crate) mod xml;
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
-pub use self::amazon::named_region;
+pub use self::aws_endpoints::named_region;
 use self::s3::{Dialect, S3};
 use super::backend::Backend;
 use super::hubs::Hub;

@@ -6,14 +6,14 @@ use hyper::header::{HeaderMap, LOCATION};
 use hyper::http::request::Parts;
 use url::{Host, Url};
 
-use super::amazon::{self, DEFAULT_REGION, REGION_ADVICE, is_region};
-use super::object::Object;
+use super::aws_endpoints::{self, DEFAULT_REGION, REGION_ADVICE, is_region};
+use super::object_url::Object;
 use crate::backend::Backend;
 use crate::backends::url_parts::{decode, with_query};
 use crate::backends::xml::{self, Fields};
 use crate::listing::{Page, bounded};
 use crate::request::auth::Auth;
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::Response;
 use crate::response::failure::{SourceFuture, final_, transient};
 use crate::response::head::text;
@@ -40,7 +40,7 @@ impl S3 {
         Some(match self.0 {
             Dialect::Aws => {
                 let region = region.unwrap_or(DEFAULT_REGION);
-                format!("s3.{region}.{}", amazon::domains(region)[0])
+                format!("s3.{region}.{}", aws_endpoints::domains(region)[0])
             }
             Dialect::Oss => format!("oss-{}.aliyuncs.com", region?.trim_start_matches("oss-")),
             Dialect::Cos => format!("cos.{}.myqcloud.com", region?),
@@ -57,7 +57,7 @@ impl S3 {
         let Some(Host::Domain(host)) = url.as_ref().and_then(Url::host) else {
             return object.in_path();
         };
-        let is_vendors = (self.0 != Dialect::Aws || amazon::is_s3(endpoint))
+        let is_vendors = (self.0 != Dialect::Aws || aws_endpoints::is_s3(endpoint))
             && host.contains('.')
             && url.as_ref().is_some_and(|url| url.path() == "/");
         // A wildcard certificate covers only one label.
@@ -80,7 +80,7 @@ impl S3 {
             let region = name.trim_end_matches("-internal");
             return Some(region).filter(|region| !region.starts_with("accelerate"));
         }
-        amazon::region_of(endpoint)
+        aws_endpoints::region_of(endpoint)
     }
 
     /// The region that a response names for the bucket, if the request was for another one.
@@ -93,11 +93,11 @@ impl S3 {
         let (object, headers) = (Object::of(signer.url).ok()?, response.headers());
         let of_target = || {
             let host = text(headers, LOCATION)?.split('/').nth(2)?;
-            amazon::region_of(
+            aws_endpoints::region_of(
                 host.strip_prefix(&format!("{}.", object.bucket))
                     .unwrap_or(host),
             )
-            .filter(|_| amazon::is_s3(&object.endpoint))
+            .filter(|_| aws_endpoints::is_s3(&object.endpoint))
         };
         let named = error
             .get("Region")
@@ -117,7 +117,8 @@ impl S3 {
             None => matches!(response.status().as_u16(), 301 | 302 | 307 | 400),
         };
         let used = self.region_of(&object.endpoint).or(of_key);
-        let is_other = used.is_some_and(|it| it != named) || amazon::is_global(&object.endpoint);
+        let is_other =
+            used.is_some_and(|it| it != named) || aws_endpoints::is_global(&object.endpoint);
         (is_about_region && is_other).then(|| named.to_owned())
     }
 
@@ -290,7 +291,7 @@ impl Backend for S3 {
 
     fn normalize(&self, url: &Url) -> Result<Url, String> {
         let object = Object::parse(url, |region| self.usual_endpoint(region))?;
-        amazon::check_bucket(&object.endpoint, &object.bucket)?;
+        aws_endpoints::check_bucket(&object.endpoint, &object.bucket)?;
         if object.is_virtual.is_none() {
             return object.url();
         }

@@ -17,8 +17,8 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::{Sharing, TRUSTED_THREADS, UNTRUSTED_THREADS, blocking};
-use crate::ranged::{FileStat, Ranged};
 use crate::response::failure::{SourceFuture, final_, transient};
+use crate::unconditional_ranges::{FileStat, Ranged};
 
 /// Describing a file is cheap, so chunks are short.
 const CHUNK_BYTES: u64 = 1024 * 1024;

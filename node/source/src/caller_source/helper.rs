@@ -20,8 +20,8 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::ranged::{FileStat, MAX_CHUNK_BYTES, Ranged};
 use crate::response::failure::{SourceFuture, final_, transient};
+use crate::unconditional_ranges::{FileStat, MAX_CHUNK_BYTES, Ranged};
 
 /// How long a helper may take for one question.
 pub const TIME_LIMIT: Duration = Duration::from_mins(2);

@@ -16,8 +16,8 @@ use url::Url;
 
 use self::file::OpenFile;
 use self::helper::HelperLink;
-use crate::ranged::Ranged;
 use crate::response::failure::{final_, transient};
+use crate::unconditional_ranges::Ranged;
 
 /// The scheme of files.
 pub const FILE_SCHEME: &str = "file";

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::admission::{
     Admission, AfterRefusal, OpenRequest, PendingRequest, Refusal, RefusalCount,
 };
-use super::levels::TargetConcurrency;
+use super::concurrency_levels::TargetConcurrency;
 use super::rates::{MAX_READS_ON_TRIAL, Rates};
 
 /// The limit on the connections to a server that is no object store.

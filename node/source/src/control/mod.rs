@@ -1,18 +1,19 @@
 //! One controller for each server decides how many requests this host has open there.
 //!
 //! Parts, files, packs, listings and authorizations all pass its [`Gate`]. The `controller` is a pure state machine that is
-//! handed the time. It has two halves: `rates` and `levels` find the width that pays, and `admission` the width that the
-//! server allows. `gate` makes requests wait, `flow` reports their bytes, and `share` divides the width among long reads.
+//! handed the time. It has two halves: `rates` and `concurrency_levels` find the width that pays, and `admission` the
+//! width that the server allows. `request_gate` makes requests wait, `response_meter` reports their bytes, and
+//! `fair_share` divides the width among long reads.
 //!
 //! A server includes those that it redirects to. Each host has its own controllers.
 
 mod admission;
+mod concurrency_levels;
 mod controller;
-mod flow;
-mod gate;
-mod levels;
+mod fair_share;
 mod rates;
-mod share;
+mod request_gate;
+mod response_meter;
 #[cfg(test)]
 mod tests;
 
@@ -27,15 +28,15 @@ use tokio::time::Instant;
 use url::{Position, Url};
 
 pub use self::admission::{Responder, Urgency};
+pub(crate) use self::concurrency_levels::TargetConcurrency;
 use self::controller::Controller;
 pub(crate) use self::controller::MAX_WEB_CONNECTIONS;
-pub(crate) use self::flow::ResponseMeter;
-use self::gate::Permit;
-pub(crate) use self::gate::is_refusal;
-pub use self::gate::{Gate, Reply};
-pub(crate) use self::levels::TargetConcurrency;
-use self::share::ReservedMemory;
-pub(crate) use self::share::{ReadAllowance, ReadResources, ReadShare};
+use self::fair_share::ReservedMemory;
+pub(crate) use self::fair_share::{ReadAllowance, ReadResources, ReadShare};
+use self::request_gate::Permit;
+pub(crate) use self::request_gate::is_refusal;
+pub use self::request_gate::{Gate, Reply};
+pub(crate) use self::response_meter::ResponseMeter;
 
 /// Beyond this many servers, those without a request are forgotten, unless they have lately refused one.
 const MAX_SERVERS: usize = 256;

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::levels::{LevelTimes, LevelVerdict, Levels, Sample, TargetConcurrency, level_of};
+use super::concurrency_levels::{
+    LevelTimes, LevelVerdict, Levels, Sample, TargetConcurrency, level_of,
+};
 
 /// The rates are forgotten after a pause of this length, because the next file may be served differently.
 const FORGET_AFTER: Duration = Duration::from_secs(1);

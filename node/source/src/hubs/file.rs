@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::expected::{DigestKind, Expected, MAX_GIT_BYTES, SHA1_DIGITS};
+use super::content_check::{DigestKind, Expected, MAX_GIT_BYTES, SHA1_DIGITS};
 use super::path::HubPath;
 use crate::listing::Entry;
 

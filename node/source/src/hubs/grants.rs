@@ -12,10 +12,10 @@ use dfnode_tracker::SourceFailure;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::listings::key_of;
+use super::listing_cache::key_of;
 use super::{File, Hub, HubPath, hugging_face};
 use crate::ReadRequest;
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 
 /// The limit on remembered pairs of repository and credential.
 const MAX_REPOSITORIES: usize = 256;

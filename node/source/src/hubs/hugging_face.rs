@@ -9,13 +9,13 @@ use serde_json::Value;
 use tokio::time::Instant;
 use url::Url;
 
-use super::expected::SHA1_DIGITS;
+use super::content_check::SHA1_DIGITS;
 use super::file::{File, entry, is_hash};
 use super::grants::GatedStatus;
 use super::{DigestKind, FileHasher, HubPath, MAX_GIT_BYTES};
 use crate::backends::url_parts::{encode, encode_path, with_query};
 use crate::listing::{Page, bounded};
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::Response;
 use crate::response::failure::final_;
 use crate::response::head::{number, text};

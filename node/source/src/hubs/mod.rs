@@ -3,16 +3,16 @@
 //! Before a file is read, [`Source::authorize`] has the hub name its digest and authorize the caller. `grants` says when
 //! the answer for another file spares that request. Bytes that came from another repository need a content proof.
 
-mod expected;
+mod content_check;
 mod file;
 mod grants;
 mod hub;
 mod hugging_face;
-mod listings;
-mod lookups;
+mod listing_cache;
+mod listing_lookup;
 mod modelscope;
 mod path;
-mod spellings;
+mod web_urls;
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use hyper::http::request::Parts;
 use tokio::time::Instant;
 use url::Url;
 
-pub use self::expected::{
+pub use self::content_check::{
     DigestKind, Expected, FileHasher, MAX_GIT_BYTES, Mismatch, id_of_pointer,
 };
 pub use self::file::{File, is_hash};
@@ -31,14 +31,14 @@ pub(crate) use self::grants::Grants;
 pub use self::grants::{ExtendedGrant, Grant};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
-pub(crate) use self::listings::Listings;
-pub(crate) use self::lookups::Lookups;
+pub(crate) use self::listing_cache::Listings;
+pub(crate) use self::listing_lookup::Lookups;
 pub use self::path::{HubPath, path_with_escaped_revision};
-pub use self::spellings::{ending_in_file, names_of_server, server_of, usual_host};
+pub use self::web_urls::{ending_in_file, names_of_server, server_of, usual_host};
 use crate::backend::Backend;
 use crate::listing::{Page, version_of_tag};
 use crate::request::auth::Auth;
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
 use crate::sign::{self, HttpRules, Signer};
 use crate::{ContentName, ReadRequest, Source};

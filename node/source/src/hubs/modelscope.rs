@@ -11,7 +11,7 @@ use super::file::{File, entry};
 use crate::backends::url_parts::with_query;
 use crate::http::range_header;
 use crate::listing::{Page, bounded};
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::final_;
 
 /// The hub silently cuts a model's listing at this length.

@@ -1,7 +1,8 @@
 //! Reads a long range over as many connections as pay, because stores and CDNs limit the rate of each.
 //!
 //! Parts are requested ahead, wait in memory, and are delivered in order. The server's [controller](crate::control) gives
-//! the width. `limits` finds the lengths, `requests` chooses the ranges, and `faults` handles refusals and silence.
+//! the width. `limits` finds the lengths, `requests` chooses the ranges, and `response_handling` handles refusals and
+//! silence.
 //!
 //! A response that is ended early has wasted all that is on its way. So a read from a store
 //! begins with a short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing
@@ -12,11 +13,11 @@
 //! is cut only when all requests that replace it have brought bytes. A trial costs one such cut, so only a long read
 //! makes it.
 
-mod faults;
 mod limits;
 mod part;
+mod request_kind;
 mod requests;
-mod role;
+mod response_handling;
 #[cfg(test)]
 mod tests;
 
@@ -35,9 +36,9 @@ use tokio::select;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use self::faults::PartEndpoint;
 use self::part::{BufferedEvent, Part, PartEvent};
-pub(crate) use self::role::Role;
+pub(crate) use self::request_kind::Role;
+use self::response_handling::PartEndpoint;
 use super::control::{Gate, ReadResources, ReadShare, Server};
 use super::events::SourceEvent;
 use super::request::{MAX_SHARED_BYTES, PROBE_BYTES};

@@ -9,7 +9,7 @@ use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 use url::Url;
 
-use super::role::Role;
+use super::request_kind::Role;
 use crate::SourceRead;
 use crate::events::{HeadAt, SourceEvent};
 use crate::response::failure::transient;

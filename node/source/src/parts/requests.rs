@@ -8,7 +8,7 @@ use super::limits::{
     BYTES_PER_CUT, LONG_TIME, ReadLimits, SHORT_PART_BYTES, USUAL_PART_BYTES, bytes_in,
 };
 use super::part::{Part, Request};
-use super::role::Role;
+use super::request_kind::Role;
 use crate::control::TargetConcurrency;
 use crate::is_web;
 use crate::request::MAX_SHARED_BYTES;

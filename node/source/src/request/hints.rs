@@ -15,7 +15,7 @@ use url::Url;
 
 use super::ReadRequest;
 use super::send::RequestTarget;
-use crate::response::reuse::OpenResponse;
+use crate::response::probe_reuse::OpenResponse;
 
 /// Maximum number of resources with hints.
 const MAX_RESOURCES: usize = 1024;

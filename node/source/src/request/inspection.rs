@@ -6,7 +6,7 @@ use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use crate::listing::Entry;
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::head::{ContentRange, number, text};
 
 /// What the head of a response says about a file.

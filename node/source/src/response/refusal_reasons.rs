@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 use url::Url;
 
-use crate::backends::amazon::named_region;
+use crate::backends::aws_endpoints::named_region;
 use crate::backends::url_parts::decode;
 use crate::backends::xml;
 use crate::hubs::HubPath;

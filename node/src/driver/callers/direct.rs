@@ -14,7 +14,7 @@ use dfnode_tracker::source_retries::{
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, TaskId};
 use tokio::time::{Instant, sleep};
 
-use super::job::DownloadJob;
+use super::caller_request::DownloadJob;
 use super::report::{Context, Report};
 use super::stream::{ByteOrigin, Recipient, Stream, credit_reused};
 

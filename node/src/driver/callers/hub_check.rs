@@ -23,8 +23,8 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
+use super::optional_waits::{at, changed};
 use super::report::{Context, Report};
-use super::waits::{at, changed};
 use crate::driver::tasks::ReadableVersion;
 
 /// After this long, a caller of the whole file gets bytes as they come, and only its success waits for the check.

@@ -1,20 +1,19 @@
 //! The table of local callers. `route` finds the task of each, and `serve` runs one from start to end.
 
-mod admission;
-mod bypassed;
+mod bypassed_versions;
 mod byte_ranges;
-mod copies;
+mod caller_request;
+mod credential_copies;
+mod cross_authority;
+mod cross_authority_monitor;
 mod direct;
 mod earlier_version;
 mod fallback;
 mod from_peers;
-mod guest_monitor;
-mod guests;
 mod hub_check;
-mod job;
 mod last_report;
+mod optional_waits;
 mod peer_pace;
-mod referenced;
 mod register;
 mod replica;
 mod replica_record;
@@ -22,28 +21,29 @@ mod report;
 mod route;
 mod serve;
 mod session;
+mod session_stream;
+mod sharer_file;
 mod sink;
 mod stream;
-mod streamed;
 mod verification;
+mod version_admission;
 mod wait_reason;
-mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Once};
 
 use dfnode_api::access::{CallerId, Decision};
-use dfnode_api::claims::{ClaimRequest, OpenClaims};
+use dfnode_api::first_read_claims::{ClaimRequest, OpenClaims};
 use dfnode_api::get::{Fetch, WaitReasonCell};
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskId, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::bypassed::BypassedVersions;
-use self::copies::Copies;
-use self::guest_monitor::GuestMonitor;
-pub(crate) use self::job::DownloadJob;
+use self::bypassed_versions::BypassedVersions;
+pub(crate) use self::caller_request::DownloadJob;
+use self::credential_copies::Copies;
+use self::cross_authority_monitor::GuestMonitor;
 use self::report::Context;
 pub(super) use self::report::Report;
 pub(crate) use self::route::has_host;

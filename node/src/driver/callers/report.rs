@@ -6,9 +6,9 @@ use dfnode_tracker::{BackToSource, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::job::DownloadJob;
+use super::caller_request::DownloadJob;
 use super::session::Session;
-use crate::driver::compat::LegacyTask;
+use crate::driver::legacy_host_local::LegacyTask;
 use crate::driver::stats::BypassReason;
 
 pub(super) type Context = crate::driver::context::Context<Report>;

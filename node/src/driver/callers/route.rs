@@ -14,17 +14,17 @@ use tracing::debug;
 use url::Url;
 
 use super::byte_ranges::clip;
+use super::caller_request::DownloadJob;
 use super::hub_check::HubCheck;
-use super::job::DownloadJob;
 use super::last_report::LastReported;
 use super::register::just_seen;
 use super::report::NextStep;
 use super::session::Session;
 use super::verification::PendingVerification;
 use super::wait_reason::StallTimer;
-use super::{Callers, WaitingCaller, guests, referenced, serve};
-use crate::driver::compat;
+use super::{Callers, WaitingCaller, cross_authority, serve, sharer_file};
 use crate::driver::context::StateMachines;
+use crate::driver::legacy_host_local;
 use crate::driver::stats::BypassReason;
 use crate::driver::tasks::{Tasks, part_of, wanted};
 
@@ -71,7 +71,7 @@ impl Callers {
         self.context.activity.busy();
         self.running += 1;
         job.request.claim().into_iter().for_each(Claim::end);
-        let stage = match compat::inherited(tasks, &job.request) {
+        let stage = match legacy_host_local::inherited(tasks, &job.request) {
             Some(inherited) => NextStep::Inherit(Box::new(inherited)),
             None => self.route(now, machines, tasks, job.clone(), None),
         };
@@ -108,7 +108,10 @@ impl Callers {
         let (asked_for, owner) = match moved {
             None | Some((_, ReroutedTask::ThisHost)) => {
                 let task = owner.map_or(common, |_| task_of(&job.request, owner));
-                (guests::first_task(tasks, &job.request, task), owner)
+                (
+                    cross_authority::first_task(tasks, &job.request, task),
+                    owner,
+                )
             }
             Some((from, ReroutedTask::OwnAuthority(why))) => {
                 tasks.remove_remnant(now, machines, from);
@@ -149,7 +152,7 @@ impl Callers {
                 may_return: false,
             };
         }
-        if let Some(meta) = referenced::find(&self.context, &job) {
+        if let Some(meta) = sharer_file::find(&self.context, &job) {
             return NextStep::Referenced(task, Box::new(meta));
         }
         let applicant = CallerAccess::new(Arc::clone(&job.request), credential, job.caller.uid);
@@ -215,7 +218,7 @@ impl Callers {
             admission: admit,
             decision: decide,
             wait_reason: job.sender.wait_reason(),
-            patience: guests::patience_of(now, request, task),
+            patience: cross_authority::patience_of(now, request, task),
         };
         tasks.publish(now, machines, asked_for);
         self.register(now, machines, task, &waiting, part_of(request));

@@ -22,7 +22,7 @@ use tracing::{Instrument as _, debug, debug_span};
 
 use super::report::{Context, NextStep, Report};
 use super::session::{Exit, Session};
-use super::{DownloadJob, direct, earlier_version, hub_check, referenced};
+use super::{DownloadJob, direct, earlier_version, hub_check, sharer_file};
 use crate::callbacks::pin_holders::WantedVersion;
 use crate::driver::tasks::{part_of, wanted};
 
@@ -88,7 +88,7 @@ impl ServedCaller {
             }
             NextStep::Cached(session) => self.read_cache(session).await,
             NextStep::Referenced(task, meta) => {
-                let is_lost = Box::pin(referenced::run(context, job, task, &meta)).await;
+                let is_lost = Box::pin(sharer_file::run(context, job, task, &meta)).await;
                 is_lost.then_some(NextStep::Route(None))
             }
             NextStep::WaitForSpace(length) => self.wait_for_space(length).await,

@@ -20,10 +20,10 @@ use tokio::time::Instant;
 use super::byte_ranges::{beyond, bytes_in, clip};
 use super::hub_check::{HubCheck, Verdict};
 use super::last_report::LastReported;
+use super::optional_waits::{at, changed};
 use super::report::Context;
 use super::stream::credit_reused;
 use super::verification::{AuditResult, PendingVerification};
-use super::waits::{at, changed};
 use crate::driver::stats::BypassReason;
 use crate::driver::tasks::{ReadableVersion, TaskState, same_kind, wanted};
 

@@ -1,8 +1,8 @@
 //! Sends blocks to peers and receives theirs. Knows no caller.
 
 mod deltas;
-mod payments;
 mod peers;
+mod rate_limit_charges;
 mod received;
 mod sends;
 

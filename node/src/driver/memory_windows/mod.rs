@@ -4,7 +4,7 @@
 //!
 //! All windows share 64 MiB, half of it for blocks that the callers have passed. Hosts that stream the same part divide
 //! its blocks by a hash, and pass them to each other; they stop waiting for one that lags. A host with a window returns
-//! its leases, and tells the coordinator only of stored blocks (`tracker/src/session/window.rs`).
+//! its leases, and tells the coordinator only of stored blocks (`tracker/src/session/memory_window.rs`).
 
 mod earlier_read;
 

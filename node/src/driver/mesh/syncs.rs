@@ -21,7 +21,7 @@ const MAX_HASH_REQUESTS: usize = 64;
 const HASH_REQUEST: u8 = 0;
 /// First byte of a state hash packet that needs no response.
 const HASH_RESPONSE: u8 = 1;
-/// First byte of a packet that carries a [hint](crate::hooks::Mesh::send_hint) instead.
+/// First byte of a packet that carries a [hint](crate::internal_api::Mesh::send_hint) instead.
 const HINT: u8 = 2;
 
 impl Mesh {

@@ -16,7 +16,7 @@ use tokio::time::{Duration, Instant};
 use tracing::debug;
 use url::Url;
 
-use super::cutter::Cutter;
+use super::block_splitter::Cutter;
 use super::limiter::ReadLimiter;
 use super::requests::{Context, CutBlock, Permit, ReadEnd, ReadKey, Report};
 use super::validation::SharedCheck;

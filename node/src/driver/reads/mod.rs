@@ -3,15 +3,15 @@
 //! [`Access`] says whose request a read uses, and the source's response authorizes that caller.
 
 mod answers;
+mod block_splitter;
 mod content_proof;
-mod cutter;
 mod extent_reader;
 mod limiter;
-mod races;
+mod memory_window_feed;
+mod race_reads;
 mod requests;
-mod unanswered;
+mod stalled_callers;
 mod validation;
-mod window_feeds;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -33,7 +33,7 @@ use self::extent_reader::ExtentReader;
 use self::limiter::ReadLimiter;
 pub(super) use self::requests::Report;
 use self::requests::{Context, CutBlock, ExtentName, ReadEnd, ReadKey};
-use self::unanswered::UnansweredRead;
+use self::stalled_callers::UnansweredRead;
 use self::validation::SharedCheck;
 pub(super) use self::validation::ask;
 use super::context::StateMachines;

@@ -12,10 +12,10 @@ use dfnode_tracker::{Digest, Meta};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::block_origins::Suppliers;
 use super::delta_bases::ChosenBase;
 use super::same_kind;
 use super::state::TaskState;
-use super::suppliers::Suppliers;
 use crate::driver::memory_windows::OpenWindow;
 
 /// A background task that computes whole-file digests.

@@ -10,7 +10,7 @@ use crate::driver::context::StateMachines;
 
 impl Tasks {
     /// Returns `None` if the file must stay in its pack, because its task is in use. Otherwise the task has a later
-    /// version or the file, which may be [loose](dfnode_store::loose).
+    /// version or the file, which may be [loose](dfnode_store::in_memory_files).
     pub(in crate::driver) fn enter_unpacked(
         &mut self,
         now: Now,

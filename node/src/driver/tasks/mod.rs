@@ -1,6 +1,6 @@
 //! The tasks that this node holds or wants: their versions, files and completion.
 
-mod adoption;
+mod block_origins;
 mod compact;
 mod completion;
 mod delta_bases;
@@ -8,14 +8,14 @@ mod earlier_versions;
 mod early_blocks;
 mod entry;
 mod failures;
+mod file_import;
 mod files;
 mod from_pack;
+mod memory_streaming;
+mod old_delta_bases;
 mod pieces;
 mod removal;
 mod state;
-mod streaming;
-mod superseded;
-mod suppliers;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -41,8 +41,8 @@ pub(crate) use self::earlier_versions::previous_id;
 pub(super) use self::early_blocks::EarlyBlocks;
 use self::entry::{Entry, FileState};
 pub(super) use self::files::{ArrivedBlock, VersionChange};
+use self::old_delta_bases::Superseded;
 pub(super) use self::state::{ReadableVersion, TaskState};
-use self::superseded::Superseded;
 use super::context::StateMachines;
 
 type Context = super::context::Context<Report>;

@@ -7,7 +7,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{BlockIndex, PieceIndex, TaskId, Tracker as _};
 
 use super::Tasks;
-use super::suppliers::Suppliers;
+use super::block_origins::Suppliers;
 use crate::driver::context::StateMachines;
 use crate::telemetry::pieces::{MAX_LISTED, NextPull, Piece, PieceList};
 

@@ -1,12 +1,12 @@
 //! Reads and writes the blocks of cached files.
 
-pub(crate) mod client_writes;
 pub(crate) mod committer;
-pub(crate) mod congestion;
+pub(crate) mod disk_rate;
 pub(crate) mod files;
 pub(crate) mod progress;
 pub(crate) mod put;
 pub(crate) mod read;
 pub(crate) mod read_all;
 pub(crate) mod read_range;
+pub(crate) mod write_deferral;
 pub(crate) mod writer;

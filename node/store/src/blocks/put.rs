@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, DiskLimit, SignedBatch, TaskId, VersionId};
 use tokio::sync::oneshot;
 
-use super::congestion::MAX_WAITING_BYTES;
+use super::disk_rate::MAX_WAITING_BYTES;
 use super::writer::{Part, WriteJob};
 use crate::containerd::new_layers::name_of_new_layer;
 use crate::entry::ReservationState;

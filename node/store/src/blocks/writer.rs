@@ -11,7 +11,7 @@ use dfnode_base::simulated;
 use dfnode_tracker::{BlockIndex, DiskLimit};
 use tokio::sync::{oneshot, watch};
 
-use super::congestion::Congestion;
+use super::disk_rate::Congestion;
 use super::progress::WriteFailure;
 use crate::entry::{BlockLocation, Entry, FileStamp, WriteOutcome};
 use crate::inner::Inner;

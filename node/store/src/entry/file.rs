@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dfnode_tracker::BlockIndex;
 use tracing::warn;
 
-use super::run::Run;
+use super::write_coalescing::Run;
 use super::{Entry, FileStage, FileStamp, ReservationState, WriteOutcome};
 use crate::blocks::files::{is_disk_fault, is_unusable, read_range};
 use crate::error::ReadError;

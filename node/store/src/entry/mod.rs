@@ -1,24 +1,24 @@
 //! One version of a task: its file, its pending writes and its verification state.
 //!
 //! A block is first *pending* (in memory, readable at once), then *written* (in the file, readable by descriptor), then
-//! *durable* (listed in the index, and synced except as in `fresh`). The state lock is not held while the file is opened,
-//! written, read or synced.
+//! *durable* (listed in the index, and synced except as in `deferred_copy`). The state lock is not held while the file is
+//! opened, written, read or synced.
 
-mod account;
-mod begun;
+mod blake3_subtrees;
 mod compact;
+mod deferred_copy;
 mod file;
-mod fresh;
-mod loose;
-mod moved;
-mod output;
+mod in_memory;
 mod outside;
-mod run;
+mod outside_copies;
+mod parked_output;
+mod partial_blocks;
+mod reassigned;
+mod reserved_space;
 mod snapshot;
-mod subtrees;
-mod twins;
 mod unreserved;
 mod verification;
+mod write_coalescing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -31,26 +31,26 @@ use bytes::Bytes;
 use dfnode_tracker::{BlockDigest, BlockIndex, Meta, SignedBatch, TaskId, VersionId};
 use tokio::sync::{oneshot, watch};
 
-use self::account::SpaceAccount;
-pub(super) use self::account::UnwrittenBytes;
+use self::blake3_subtrees::Subtrees;
 pub(super) use self::compact::CompactEntry;
-pub use self::fresh::MAX_FRESH_TIME;
-use self::fresh::UnsyncedCopy;
+pub use self::deferred_copy::MAX_FRESH_TIME;
+use self::deferred_copy::UnsyncedCopy;
 use self::outside::Outside;
 pub(super) use self::outside::{FileFingerprint, MAX_TWINS, OutsideMode};
-pub(super) use self::run::FULL_RUN_BYTES;
-use self::subtrees::Subtrees;
+use self::reserved_space::SpaceAccount;
+pub(super) use self::reserved_space::UnwrittenBytes;
 use self::verification::Verification;
 pub(super) use self::verification::{Digests, FileStamp};
-use crate::about::About;
+pub(super) use self::write_coalescing::FULL_RUN_BYTES;
 use crate::blocks::progress::WriteFailure;
 use crate::error::{PutError, ReserveError};
 use crate::index::IndexedTask;
+use crate::origin_info::About;
 use crate::outside::Fallback;
 use crate::record::BegunBlock;
 
 #[cfg(test)]
-pub(super) use self::begun::MAX_BEGUN;
+pub(super) use self::partial_blocks::MAX_BEGUN;
 
 /// Digests that a task's batches may hold, as a multiple of its blocks: signers may overlap.
 const MAX_DIGESTS_PER_BLOCK: u32 = 8;
@@ -112,7 +112,7 @@ struct State {
     file: Option<Arc<File>>,
     /// The name that the file had under another task id. It stays until the index lists this entry.
     former_path: Option<PathBuf>,
-    /// The content of a [loose file](crate::loose).
+    /// The content of a [loose file](crate::in_memory_files).
     loose: Option<Bytes>,
     pending: BTreeMap<BlockIndex, Bytes>,
     /// Blocks that are being written. Other writers skip them.

@@ -1,7 +1,7 @@
 //! Holds: who keeps which content, and why.
 //!
 //! The store reads them before it evicts anything, so they count in every process that opens it. It never ends one by
-//! itself. A hold only keeps what is there; `secure.rs` makes sure that the content itself is on the disk.
+//! itself. A hold only keeps what is there; `make_durable.rs` makes sure that the content itself is on the disk.
 //!
 //! A task stays until its last hold has ended. It is closed and compacted like any idle file, and holds of the same tasks
 //! share one list in memory.
@@ -24,10 +24,10 @@
 
 mod changes;
 mod file;
-mod links;
+mod hard_links;
+pub(crate) mod in_memory;
+mod make_durable;
 pub(crate) mod recovery;
-mod secure;
-pub(crate) mod unsaved;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -16,7 +16,7 @@ use super::{Hold, HoldKind, UNCLAIMED, file};
 use crate::blocks::files::for_task_files;
 use crate::index::IndexedTask;
 use crate::inner::Inner;
-use crate::outside::record;
+use crate::outside::saved_path;
 
 /// The tasks of all holds of a closed store, or `None` if they cannot be known.
 pub(crate) fn held_tasks(folder: &Path) -> Option<BTreeSet<TaskId>> {
@@ -81,7 +81,7 @@ pub(crate) fn load(inner: &Inner, is_upgrade: bool) -> io::Result<bool> {
 /// What the spare index knows of a held task that the index has lost.
 pub(crate) fn spare_row(inner: &Inner, task: TaskId) -> Option<IndexedTask> {
     let mut found = inner.spare_index.get(task)?;
-    if !record::exists(&inner.path_of(task, found.record.generation)) {
+    if !saved_path::exists(&inner.path_of(task, found.record.generation)) {
         // The cache may have taken a reference's content since. Each block is verified before its use.
         found.have = BlockSet::all(found.record.meta.layout.blocks()?);
         found.record.complete = true;

@@ -22,7 +22,7 @@ use self::database::Database;
 pub(super) use self::load::indexed;
 use self::load::load;
 use super::record::{BegunBlock, BegunRecord, SpareCopyRecord, TaskRecord, frame, unframe};
-use crate::recovery::backlog::Backlog;
+use crate::recovery::startup_tasks::Backlog;
 
 const INDEX_FILE: &str = "index.redb";
 /// A damaged index is kept under this name for diagnosis.
@@ -345,7 +345,7 @@ fn commit(database: &Database, changes: &Changes) -> Result<(), IndexError> {
 mod tests {
     use dfnode_tracker::{Meta, SourceHead, Validators};
 
-    use super::super::about::About;
+    use super::super::origin_info::About;
     use super::*;
     use crate::record::Unreadable;
 

@@ -5,20 +5,20 @@
 //! [`crate::Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
 //!
 //! The file is a caller's output. The store writes it while it is a draft ([`Placement`]), and then only reads.
-//! A caller may also bring an output or a draft that it has already (`adoption.rs`).
+//! A caller may also bring an output or a draft that it has already (`file_import.rs`).
 //! Or the file is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
-mod adoption;
-mod fallback;
-mod holes;
-mod identity;
-mod parking;
-mod placement;
-mod reader;
-pub(crate) mod record;
+mod close_for_unmount;
+mod copy_reasons;
+mod copy_to_cache;
+mod file_import;
+mod path_check;
+mod reclaim;
 pub(crate) mod reference;
+pub(crate) mod saved_path;
+mod sparse_safety;
 mod unreserved;
-mod upkeep;
+mod write_to_draft;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -29,12 +29,12 @@ use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
-pub use self::adoption::{DigestedFile, MatchedFile, Refusal};
-pub use self::fallback::Fallback;
-pub use self::holes::fill_holes;
-pub use self::placement::{DraftPermit, Placement, is_local};
-pub use self::reader::Reader;
+pub use self::copy_reasons::Fallback;
+pub use self::copy_to_cache::Reader;
+pub use self::file_import::{DigestedFile, MatchedFile, Refusal};
 pub use self::reference::{HashedFile, OfferError, ShareName};
+pub use self::sparse_safety::fill_holes;
+pub use self::write_to_draft::{DraftPermit, Placement, is_local};
 use crate::entry::{Entry, OutsideMode};
 
 /// The limit on outputs. Each is looked at every second, and its digests stay in memory.

@@ -1,6 +1,6 @@
 //! Turns a file that exists already into a task that its digest names, without a copy.
 //!
-//! `HashedFile::of` reads it once, and `offer_file` in `node/src/ops/layers.rs` makes it the task that its SHA-256
+//! `HashedFile::of` reads it once, and `offer_file` in `node/src/ops/layer_offers.rs` makes it the task that its SHA-256
 //! names. A whole copy in the cache with the same blocks keeps its version, and frees its space once nobody reads it.
 //! Otherwise the node signs the blocks as a version without a source. A reference takes no quota, is not evicted, and
 //! is opened again after a restart without hashing.
@@ -10,7 +10,7 @@
 //!
 //! A share is a reference too, under the task of its address (`node/src/ops/shares.rs`). Shares leave a quarter of the
 //! references free, and are copied beyond that. A local caller gets the verified blocks of such a share through a pipe,
-//! or in an unlinked file if it accepts no pipe (`node/src/driver/callers/referenced.rs`). Only for jobs, volumes and a
+//! or in an unlinked file if it accepts no pipe (`node/src/driver/callers/sharer_file.rs`). Only for jobs, volumes and a
 //! range with a digest are they copied into the cache.
 //!
 //! References may use a quarter of the process's descriptors, and at most 1024.
@@ -30,7 +30,7 @@ use dfnode_tracker::{
     TaskId, VersionId,
 };
 
-use super::{record, within_descriptors};
+use super::{saved_path, within_descriptors};
 use crate::blocks::files::{current_path, read_range, unlink};
 use crate::entry::{Entry, OutsideMode};
 use crate::inner::Inner;
@@ -289,7 +289,7 @@ impl Store {
         let is_too_large = entry.whole_bytes() > inner.limits_for(&entry).cache_bytes;
         let is_added = entry.add_twin(twin, self.has_room_for_reference(), is_too_large);
         if is_added {
-            record::update(&entry);
+            saved_path::update(&entry);
         }
         is_added
     }
@@ -381,7 +381,7 @@ impl Inner {
         digests: BTreeMap<BlockIndex, BlockDigest>,
     ) {
         if entry.adopt_outside(file, digests, OutsideMode::Referenced) {
-            record::update(entry);
+            saved_path::update(entry);
             entry.close_idle();
             self.outside.add(entry);
             self.committer.touch(entry, 0);

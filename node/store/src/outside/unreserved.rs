@@ -18,7 +18,7 @@ use dfnode_tracker::BlockIndex;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::reader::MIN_LARGE_BYTES;
+use super::copy_to_cache::MIN_LARGE_BYTES;
 use crate::blocks::writer::{Part, WriteJob};
 use crate::entry::{BlockLocation, Entry};
 use crate::inner::Inner;

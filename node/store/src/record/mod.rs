@@ -9,8 +9,8 @@
 //! - The next version of a kind: raise its [`Record::VERSION`], and let [`Record::from_body`] read both. Releases that
 //!   do not know that version keep the task and its file, but cannot read them.
 
-mod begun;
 mod frame;
+mod partial_blocks;
 mod spare_copy;
 #[cfg(test)]
 mod tests;
@@ -18,12 +18,12 @@ mod v1;
 
 use dfnode_tracker::{Holds, Meta, SignedBatch, wire};
 
-pub(super) use self::begun::{BegunBlock, BegunRecord};
 #[cfg(any(fuzzing, test))]
 pub(super) use self::frame::framed;
 pub(super) use self::frame::{frame, unframe};
+pub(super) use self::partial_blocks::{BegunBlock, BegunRecord};
 pub(super) use self::spare_copy::SpareCopyRecord;
-use super::about::About;
+use super::origin_info::About;
 
 /// The type of a record. The discriminants are stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Opens the cache's folder, whatever state and release it was left in.
 
-pub(crate) mod backlog;
-pub(crate) mod hard_links;
+pub(crate) mod legacy_hard_links;
 pub(crate) mod lock;
 pub(crate) mod newer_tasks;
 pub(crate) mod reopen;
+pub(crate) mod startup_tasks;

@@ -12,17 +12,17 @@ use dfnode_tracker::{BlockSet, TaskId};
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use super::backlog::{Backlog, StoredTasks};
-use super::hard_links::{self, lent_path};
+use super::legacy_hard_links::{self, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
 use super::newer_tasks::NewerTask;
+use super::startup_tasks::{Backlog, StoredTasks};
 use crate::blocks::files::{for_task_files, unlink};
 use crate::entry::Entry;
 use crate::error::OpenError;
 use crate::holds::recovery;
 use crate::index::{Index, IndexedTask};
 use crate::inner::Inner;
-use crate::outside::record;
+use crate::outside::saved_path;
 use crate::{StoreConfig, StoreEvent};
 
 /// The folder is private. Other users read the cache only through the node.
@@ -61,7 +61,8 @@ pub(crate) fn reopen(
     if recovery::load(&inner, has_record && !lock.had_holds).map_err(failed)? {
         lock.mark_holds(folder);
     }
-    let lent_files = task_files(folder, |_, path| hard_links::is_lent(path)).map_err(failed)?;
+    let lent_files =
+        task_files(folder, |_, path| legacy_hard_links::is_lent(path)).map_err(failed)?;
     let mut tasks = Backlog::default();
     for task in loaded.remains {
         inner.committer.schedule_removal(task);
@@ -81,7 +82,7 @@ pub(crate) fn reopen(
         let files = lent_files.get(&found.task);
         let is_lent = files.is_some_and(|files| files.contains(&lent_path(&path)));
         if is_lent {
-            hard_links::copy_back(&inner, &path, &mut found);
+            legacy_hard_links::copy_back(&inner, &path, &mut found);
             unlink(&lent_path(&path));
         }
         if is_lent && found.have.is_empty() {
@@ -132,7 +133,7 @@ pub(crate) fn reopen(
 /// Leaves a task whose own file is too short to its outside file, and returns whether it has one. A crash leaves such a task
 /// just after the copy has given way. A held task has the spare index instead.
 fn forget_own_blocks(inner: &Inner, path: &Path, found: &mut IndexedTask) -> bool {
-    if inner.catalog().is_held(found.task) || !record::exists(path) {
+    if inner.catalog().is_held(found.task) || !saved_path::exists(path) {
         return false;
     }
     (found.have, found.record.complete) = (BlockSet::new(), false);
@@ -181,10 +182,10 @@ fn unlink_second_names<'a>(inner: &Inner, unlisted: impl Iterator<Item = &'a Pat
 /// Enters a task. Returns `false` if it is only a reference to files that cannot be opened.
 fn restore(inner: &Inner, found: &mut IndexedTask, tasks: &mut Backlog) -> bool {
     let path = inner.path_of(found.task, found.record.generation);
-    let has_outside = record::exists(&path);
+    let has_outside = saved_path::exists(&path);
     let restored = |unwritten| Entry::restored(found, path, unwritten);
     inner.catalog().restore(restored);
-    if !has_outside || record::restore(inner, found) {
+    if !has_outside || saved_path::restore(inner, found) {
         defer_if_recent(inner, found);
         tasks.push(found);
         return true;
@@ -225,7 +226,7 @@ fn restore_from_spare(inner: &Inner, task: TaskId, tasks: &mut Backlog) {
 /// Deletes the files that no task in the catalog owns, except those of `newer` and of held tasks.
 fn sort_out_other_files(inner: &Inner, newer: &[TaskId]) -> io::Result<()> {
     let is_other = |task, path: &Path| {
-        let owns = |entry: &Entry| entry.path == path || record::is_part_of(&entry.path, path);
+        let owns = |entry: &Entry| entry.path == path || saved_path::is_part_of(&entry.path, path);
         inner.catalog().peek(task, owns) != Some(true)
     };
     let mut files = task_files(&inner.folder, is_other)?;

@@ -10,7 +10,7 @@
 //! the default quota, a file is cached only if its caller's copy fits too, and a small output gets a second copy only
 //! if 64 such pairs would fit.
 //!
-//! Held files do not count against the default quota (`node/store/src/space/budget.rs`). `--cache-size` is a hard limit
+//! Held files do not count against the default quota (`node/store/src/space/retention_budget.rs`). `--cache-size` is a hard limit
 //! instead, with two exceptions. Held files stay if it shrinks. And if shares exceed their budget, because their files
 //! were deleted, then pins and running downloads may exceed it by that much.
 //!

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
 use super::audit::{stored, task_file};
 use super::*;
-use crate::recovery::hard_links::lent_path;
+use crate::recovery::legacy_hard_links::lent_path;
 
 const BLOCK: u64 = SIXTEEN / 16;
 

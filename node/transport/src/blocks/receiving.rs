@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use super::header::BlockHeader;
-use crate::arrival::{Arrival, EventSender, LinkBudget};
 use crate::connection::close::Close;
+use crate::event_queue::{Arrival, EventSender, LinkBudget};
 use crate::link::Link;
 
 /// The minimum interval between progress events.

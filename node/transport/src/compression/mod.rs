@@ -34,13 +34,13 @@
 //! - **Memory.** A kept delta counts with twice its length, and at least 32 KiB, among the 64 MiB of frames.
 
 pub(crate) mod delta;
-mod frames;
+mod delta_inputs;
+mod frame_cache;
 mod link_speed;
 mod sampling;
 pub(crate) mod search;
 #[cfg(test)]
 mod tests;
-mod versions;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -56,12 +56,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 pub use self::delta::{Base, DeltaRequest, DeltaScope};
-use self::frames::{Frames, Key, Slot};
+use self::delta_inputs::Finders;
+pub use self::delta_inputs::Versions;
+use self::frame_cache::{Frames, Key, Slot};
 use self::link_speed::LinkSpeed;
 use self::sampling::{FrameKind, Sampling};
 use self::search::Segment;
-use self::versions::Finders;
-pub use self::versions::Versions;
 
 /// The fastest level that also shortens data without repetitions, such as the weights of a model.
 const LEVEL: i32 = 1;
@@ -228,7 +228,7 @@ impl Compression {
         let probe = move || {
             shifts
                 .into_iter()
-                .find(|shift| versions::is_similar(&versions, of.offset, length, *shift))
+                .find(|shift| delta_inputs::is_similar(&versions, of.offset, length, *shift))
         };
         self.in_background(probe).await.is_some()
     }
@@ -250,14 +250,15 @@ impl Compression {
             DeltaScope::Anywhere => {
                 let finder = self.lock().finders.get(of, versions.length());
                 let (versions, block) = (versions.clone(), block.clone());
-                let search = move || Some(versions::search(&versions, &finder, &block, of.offset));
+                let search =
+                    move || Some(delta_inputs::search(&versions, &finder, &block, of.offset));
                 self.timed(&mut work, search).await.ok_or(NoDelta::Off)??
             }
         };
         let Some(segments) = found else {
             return Ok((None, work));
         };
-        let old = versions::gather(&versions, &segments).await;
+        let old = delta_inputs::gather(&versions, &segments).await;
         let old = old.ok_or(NoDelta::NoBase)?;
         let make = move || delta::make(of.base, of.offset, &block, &segments, &old);
         let delta = self.timed(&mut work, make).await;

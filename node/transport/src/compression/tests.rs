@@ -175,7 +175,7 @@ fn old_and_idle_frames_are_dropped() {
     let mut frames = Frames::default();
     let keys = [1, 2, 3].map(|byte| Key::Compressed(TASK, [byte; 32]));
     for key in keys {
-        frames.add(key, frames::MAX_KEPT_BYTES / 2);
+        frames.add(key, frame_cache::MAX_KEPT_BYTES / 2);
     }
     frames.release_idle();
     assert_eq!(

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use dfnode_base::ambient::Clock;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::admission::{ADMISSION_TIMEOUT, AdmittedConnection};
 use super::close::Close;
-use super::drivers::with_driver;
 use super::handshakes::{Decision, HandshakePermit};
-use super::{admission, endpoint};
+use super::key_proof::{ADMISSION_TIMEOUT, AdmittedConnection};
+use super::quinn_tasks::with_driver;
+use super::{endpoint, key_proof};
 use crate::crypto::tls;
 use crate::link::Link;
 use crate::links::{KEPT, MAX_LINKS, RegisterOutcome};
@@ -89,7 +89,7 @@ impl Shared {
             .await
             .map_err(|_| "the handshake took too long".to_owned())?
             .map_err(|error| error.to_string())?;
-        let peer = admission::peer_at(&connection).map_err(|error| error.to_string())?;
+        let peer = key_proof::peer_at(&connection).map_err(|error| error.to_string())?;
         let refusal = match peer {
             _ if peer == self.me => {
                 self.twins.accepted_own_id();
@@ -103,7 +103,7 @@ impl Shared {
             why.close(&connection);
             return Err(format!("{why:?}"));
         }
-        let admitted = admission::accept(self.admission(), connection.clone(), peer)
+        let admitted = key_proof::accept(self.admission(), connection.clone(), peer)
             .await
             .inspect_err(|error| self.visitors.note_refusal(&connection, error))
             .map_err(|error| error.to_string())?;

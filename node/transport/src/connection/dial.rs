@@ -9,8 +9,8 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, TransportErrorCode};
 
-use super::admission::{self, AdmissionError};
 use super::close::Close;
+use super::key_proof::{self, AdmissionError};
 use crate::Shared;
 use crate::crypto::tls::SERVER_NAME;
 use crate::link::Link;
@@ -131,7 +131,7 @@ async fn dial(
     expect: Option<PeerId>,
 ) -> Result<Link, ConnectError> {
     let connection = handshake(shared, addr).await?;
-    let peer = admission::peer_at(&connection).map_err(|_| ConnectError::NotDfnode(addr))?;
+    let peer = key_proof::peer_at(&connection).map_err(|_| ConnectError::NotDfnode(addr))?;
     let refuse = |why: Close, error: ConnectError| {
         why.close(&connection);
         Err(error)
@@ -151,7 +151,7 @@ async fn dial(
         Close::Duplicate.close(&connection);
         return Ok(link);
     }
-    let admitted = match admission::dial(shared.admission(), connection, peer).await {
+    let admitted = match key_proof::dial(shared.admission(), connection, peer).await {
         Ok(admitted) => admitted,
         Err(AdmissionError::Ended(reason)) if Close::of(&reason) == Some(Close::Duplicate) => {
             return other_link(shared, addr, &peer).await;

@@ -21,8 +21,8 @@ use quinn_proto::RandomConnectionIdGenerator;
 use ring::hmac;
 use tokio_util::sync::CancellationToken;
 
-use super::drivers::Drivers;
 use super::handshakes::MAX_PENDING;
+use super::quinn_tasks::Drivers;
 use crate::crypto::tls::TlsConfigs;
 use crate::identity::Identity;
 use crate::net::demux::Demux;

@@ -1,12 +1,12 @@
 //! Opens, admits and closes QUIC connections.
 
 pub(crate) mod accept;
-pub(crate) mod admission;
 pub(crate) mod close;
+pub(crate) mod denylist;
 pub(crate) mod dial;
-pub(crate) mod drivers;
 pub(crate) mod duplicate_identity;
 pub(crate) mod endpoint;
 pub(crate) mod handshakes;
+pub(crate) mod key_proof;
+pub(crate) mod quinn_tasks;
 pub(crate) mod reachability;
-pub(crate) mod refused;

@@ -7,7 +7,7 @@ use dfnode_gossip::PeerId;
 use quinn::Endpoint;
 use tokio::time::timeout;
 
-use super::{admission, endpoint};
+use super::{endpoint, key_proof};
 use crate::crypto::tls::{SERVER_NAME, TlsConfigs};
 use crate::identity::Identity;
 use crate::{Close, Transport};
@@ -36,7 +36,7 @@ async fn peer_at(me: &Identity, addr: SocketAddr) -> Option<PeerId> {
     let endpoint = Endpoint::client(SocketAddr::new(any, 0)).ok()?;
     let connecting = endpoint.connect_with(config, addr, SERVER_NAME).ok()?;
     let connection = connecting.await.ok()?;
-    let peer = admission::peer_at(&connection).ok();
+    let peer = key_proof::peer_at(&connection).ok();
     Close::Unwanted.close(&connection);
     peer
 }

@@ -8,8 +8,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::Shared;
-use crate::connection::admission::ADMISSION_TIMEOUT;
 use crate::connection::handshakes::{Decision, HandshakeLimiter};
+use crate::connection::key_proof::ADMISSION_TIMEOUT;
 
 /// The delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -8,10 +8,10 @@ use super::connection::{Lane, LaneStream};
 use super::protocol::{BlockReader, NOT_TAKEN, TAKEN};
 use super::scaling::MAX_LANES_PER_LINK;
 use super::{framed, v1};
-use crate::arrival::EventSender;
 use crate::blocks::body::BodyError;
 use crate::blocks::receiving::{STREAM_TIMEOUT, receive};
 use crate::connection::close::Close;
+use crate::event_queue::EventSender;
 use crate::link::Link;
 
 /// The limit on lanes from one peer: the newest, and as many whose failure is not yet detected.

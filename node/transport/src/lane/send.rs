@@ -15,9 +15,9 @@ use super::protocol::{AnswerReader, BlockWriter, NOT_TAKEN, TAKEN};
 use super::queue::{AckSender, BlockQueue, Outgoing, QueuedBlock};
 use super::scaling::{LaneScaler, LaneSpeed};
 use crate::blocks::stream::SendBlockError;
-use crate::connection::admission::ADMISSION_TIMEOUT;
 use crate::connection::close::Close;
 use crate::connection::endpoint::MAX_BLOCK_STREAMS;
+use crate::connection::key_proof::ADMISSION_TIMEOUT;
 use crate::link::Link;
 
 /// How long blocks wait for a lane before they use the link. Waiting pays off, because in a flash crowd the first

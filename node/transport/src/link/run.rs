@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::{Link, Streams};
-use crate::arrival::{Arrival, EventSender};
 use crate::blocks::stream;
 use crate::connection::close::Close;
+use crate::event_queue::{Arrival, EventSender};
 use crate::lane::{self, LaneHandshaker};
 use crate::links::Links;
 use crate::streams::{control, push_pull};

@@ -4,8 +4,8 @@
 //! identity, which leaves existing links and lanes alone. It also uses a new port, because a stateful firewall passes
 //! packets between the peer ports while the other side keeps sending.
 
-mod visit;
-mod visitors;
+mod extended_probe;
+mod probe_limits;
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,12 +23,12 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-pub(super) use self::visit::answer;
-pub use self::visit::{MAX_TARGETS, Visit};
-pub(super) use self::visitors::{Visitors, is_visit};
+pub(super) use self::extended_probe::answer;
+pub use self::extended_probe::{MAX_TARGETS, Visit};
+pub(super) use self::probe_limits::{Visitors, is_visit};
 use super::Transport;
 use super::identity::Identity;
-use crate::connection::{admission, endpoint};
+use crate::connection::{endpoint, key_proof};
 use crate::crypto::tls::{self, TlsConfigs};
 use crate::net::socket;
 
@@ -178,7 +178,7 @@ impl Prober {
         let connection = udp.unwrap_or(Err(Reach::Silent));
         let udp = connection
             .clone()
-            .and_then(|connection| admission::peer_at(&connection).map_err(|_| Reach::Other));
+            .and_then(|connection| key_proof::peer_at(&connection).map_err(|_| Reach::Other));
         let tcp = tcp.unwrap_or(Err(Reach::Silent));
         let peer = expected.or_else(|| udp.or(tcp).ok());
         let [udp, tcp] = [udp, tcp].map(|found| match found {

@@ -8,8 +8,8 @@ use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc;
 
 use super::frame::{self, FrameError};
-use crate::arrival::{Arrival, EventSender};
 use crate::connection::close::Close;
+use crate::event_queue::{Arrival, EventSender};
 use crate::link::Link;
 
 /// The limit on queued messages. Exceeding it closes the link.

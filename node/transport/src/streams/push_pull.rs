@@ -8,9 +8,9 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 
 use super::frame::{self, FrameError};
-use crate::arrival::{Arrival, EventSender};
 use crate::connection::close::Close;
 use crate::connection::endpoint::CONTROL_PRIORITY;
+use crate::event_queue::{Arrival, EventSender};
 use crate::link::Link;
 
 /// How long each of the three steps may take: 4 MiB at 3 Mbit/s.

@@ -7,7 +7,7 @@ use quinn::{Connection, ReadToEndError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::connection::admission::AdmittedConnection;
+use crate::connection::key_proof::AdmittedConnection;
 
 /// Why a request has no reply, least informative first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! Requests between members.
 
 use super::*;
-use crate::connection::admission;
+use crate::connection::key_proof;
 use crate::requests::{
     MAX_REPLY_BYTES, MAX_REQUEST_BYTES, MAX_WAITING, RequestError, ask, connect, serve,
 };
@@ -24,10 +24,10 @@ async fn asks(from: &Node, to: &Node, text: &str) -> Result<(PeerId, String), Re
 }
 
 /// Opens the connection for a request.
-async fn admitted(from: &Node, to: &Node) -> admission::AdmittedConnection {
+async fn admitted(from: &Node, to: &Node) -> key_proof::AdmittedConnection {
     let shared = &from.transport.0;
     let connection = connect(shared, to.me(), to.addr()).await.unwrap();
-    admission::dial(shared.admission(), connection, to.me())
+    key_proof::dial(shared.admission(), connection, to.me())
         .await
         .unwrap()
 }

@@ -4,12 +4,12 @@
 //! strong `ETag`. A node that has still not started by then has failed. A signed or long range has not stalled while
 //! others of its file advance, for up to 36 s.
 
-mod replacement;
+mod digest_holdback;
+mod other_copy;
 mod retry;
+mod same_content;
 mod stall;
 mod upstream;
-mod validator;
-mod whole_file;
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -30,15 +30,15 @@ use tokio::select;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-use self::replacement::ReplacementResponse;
+pub(super) use self::digest_holdback::WholeFile;
+use self::other_copy::ReplacementResponse;
 use self::retry::Retry;
+pub(crate) use self::same_content::Validator;
 use self::stall::{KEEP_ALIVE_BYTES, Stall, is_one_of_many};
 use self::upstream::{HasChanged, Upstream};
-pub(crate) use self::validator::Validator;
-pub(super) use self::whole_file::WholeFile;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
-use crate::usage::ByteOrigins;
+use crate::user_accounting::ByteOrigins;
 
 /// How long an upstream may send nothing before the request is retried.
 const UPSTREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);

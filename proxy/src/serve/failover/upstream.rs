@@ -17,7 +17,7 @@ use hyper::{Response, StatusCode};
 use tokio::time::{sleep, timeout};
 
 use super::RetryRequest;
-use super::validator::Validator;
+use super::same_content::Validator;
 use crate::s3::is_signed;
 
 /// Six attempts within about six seconds, because a client waits and the node may still recover.

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::context::ProxyContext;
 use crate::serve::failover::WholeFile;
-use crate::usage::ByteOrigins;
+use crate::user_accounting::ByteOrigins;
 
 /// The time for a list or a manifest. Engines wait 30 s for the head of a response.
 const DOCUMENT_TIMEOUT: Duration = Duration::from_secs(12);

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use dfnode_content::registry::publicity::NotedPart;
+use dfnode_content::registry::public_check::NotedPart;
 use dfnode_content::upstream::Client;
 use dfnode_node::notes::Reach;
 use dfnode_proxy::Config;

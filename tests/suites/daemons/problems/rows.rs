@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use dfnode_daemon::config::{Flags, Settings};
 use dfnode_daemon::key::membership;
-use dfnode_daemon::start::node_config;
+use dfnode_daemon::node_config::node_config;
 use dfnode_node::get::Role;
 use dfnode_tests::files::{noise, sha256};
 use dfnode_tests::servers::counting::Resource;

@@ -3,8 +3,8 @@
 use dfnode_gossip::Now;
 
 use super::SlotPool;
-use super::share::Share;
-use super::traffic::{BusyTasks, Rate};
+use super::background_share::Share;
+use super::recent_traffic::{BusyTasks, Rate};
 use crate::file::ids::TaskId;
 use crate::load::priority::PriorityClass;
 

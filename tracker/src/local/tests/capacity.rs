@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::succession::{register, too_many};
 use crate::coordinator::MAX_TABLE_BYTES;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::layout::{MAX_BLOCK_BYTES, MAX_BLOCKS};
 use crate::file::meta::{Meta, SourceHead};
 use crate::protocol::block_set_encoding::Holds;

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockIndex, TaskId};
 use crate::file::meta::{Meta, SourceHead};
 use crate::file::version_rule::Need;

@@ -8,7 +8,7 @@ use dfnode_gossip::{Now, PeerId};
 use ed25519_dalek::{Signer, SigningKey};
 
 use super::cluster::{Cluster, bytes, task};
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 use crate::file::meta::{Meta, SourceFailure, SourceHead};
 use crate::local::{Config, LocalTracker};

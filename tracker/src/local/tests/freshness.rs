@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_gossip::Now;
 
 use super::cluster::{Cluster, task};
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::VersionId;
 use crate::file::meta::{Freshness, SourceFailure};
 use crate::file::version_rule::{Need, Ruling};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, task};
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::TaskId;
 use crate::file::meta::{Meta, SourceHead};
 use crate::protocol::message::{Extent, Message};

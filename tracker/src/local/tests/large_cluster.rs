@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Labels, Member, Now, PeerId};
 
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{TaskId, TaskPrefix};
 use crate::file::meta::{Meta, SourceHead};
 use crate::inventory::{SCAN_SCORES, TOLD_COORDINATORS};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::cluster::{Cluster, task};
 use super::coordinators::read_whole;
 use super::sessions::pair;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 use crate::file::meta::{Meta, SourceFailure, SourceHead};
 use crate::output::{BlameReason, TaskFailure};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
 use super::sessions::pair;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 use crate::protocol::block_set_encoding::Holds;
 use crate::protocol::message::{DeclineReason, Have, Hello, Message, UploadOffer};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::cluster::{Cluster, bytes, task};
 use super::coordinators::read_whole;
-use crate::file::blocks::BlockSet;
+use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex};
 use crate::file::meta::{Meta, SourceHead, Validators};
 use crate::local::{Config, LinkState, LocalTracker};

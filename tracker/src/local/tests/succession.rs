@@ -198,7 +198,7 @@ fn a_full_coordinator_evicts_an_idle_table() {
     };
     for id in too_many() {
         let meta = Meta::of(&head, [1; 32]).expect("a small file");
-        let have = crate::file::blocks::BlockSet::all(1);
+        let have = crate::file::block_set::BlockSet::all(1);
         let now = cluster.now;
         cluster.nodes[0].restore(now, id, meta, have, Vec::new());
     }

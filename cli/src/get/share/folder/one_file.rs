@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::destination::Destination;
+use dfnode_content::safe_output_path::Destination;
 use dfnode_content::share::{File, List};
 use dfnode_node::get::{CacheFile, Fetch, GetSummary, Started};
 use dfnode_source::share::Address;

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use dfnode_record::{Entry, Record};
 
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::commands::blocks::{self, AddBlock};
 use crate::entries::block::{self, Block, key_of, owners_key, reason_of};
-use crate::entries::{describe, draft, owner};
+use crate::entries::{apply_marker, describe, draft};
 use crate::error::{Error, printable};
 use crate::record::RecordStore;
 
 /// The common entry of a rule, if somebody else blocks it.
 fn foreign<'a>(record: &'a Record, owner: &str, rule: &str) -> Option<&'a Arc<Entry>> {
     let common = record.newest(&key_of(rule))?;
-    (reason_of(common).is_some() && owner::of(&common.body) != Some(owner)).then_some(common)
+    (reason_of(common).is_some() && apply_marker::of(&common.body) != Some(owner)).then_some(common)
 }
 
 /// Whether the owner blocks the rule with this reason, also on the hosts of older releases.
@@ -67,7 +67,7 @@ pub(super) async fn end(
         }
     }
     let has_common = record.lock().get(&key_of(&rule)).is_some_and(|common| {
-        reason_of(common).is_some() && owner::of(&common.body) == Some(owner)
+        reason_of(common).is_some() && apply_marker::of(&common.body) == Some(owner)
     });
     let ended = Block::ended(rule);
     let mut line = format!("removed {} from the blocks of {owner}", ended.rule);

@@ -1,7 +1,7 @@
 //! Decides which pins `dfnode apply` starts and ends. It does no I/O.
 
 use crate::jobs::JobState;
-use crate::jobs::ending::has_settled;
+use crate::jobs::lifecycle::has_settled;
 
 /// A pin that the file lists.
 pub(super) struct DesiredPin<'a> {

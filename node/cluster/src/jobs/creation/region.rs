@@ -1,7 +1,7 @@
 //! Follows a store that says that a bucket is in another region.
 
 use dfnode_node::get::{Auth, Fetch, GetError};
-use dfnode_source::amazon::in_region;
+use dfnode_source::aws_endpoints::in_region;
 use dfnode_source::{is_web, named_region};
 
 /// `request` for the region that `error` names, if it names one.

@@ -17,16 +17,16 @@ use tokio::time::Instant;
 
 use super::resolve::{ResolvedNames, resolve};
 use super::variant::hash;
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::{HostSelector, IDS, SourceProgress, Spec, feed_key, key_of, new_id};
 use crate::error::{Error, printable};
 use crate::jobs::Jobs;
-use crate::jobs::ending::replaced_by;
-use crate::jobs::names::{repeats_released, replaces, staying_beside};
+use crate::jobs::lifecycle::replaced_by;
+use crate::jobs::name_matching::{repeats_released, replaces, staying_beside};
 use crate::jobs::placement::place;
 use crate::jobs::source::JobSource;
-use crate::jobs::source::restart::{SavedRequest, attend};
+use crate::jobs::source::resume::{SavedRequest, attend};
 use crate::jobs::status::view::JobView;
 use crate::members::roster::{Label, Roster};
 

@@ -21,7 +21,7 @@ use url::Url;
 
 use super::request::{AuthorizedName, StartJob};
 use super::{hubs, region, variant};
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::job::ContentVariant;
 use crate::error::{Error, printable};
 use crate::jobs::Jobs;
@@ -258,7 +258,7 @@ async fn add(
         let what = "a digest alone has no source; write IMAGE@DIGEST, or the file's URL";
         return Err(Error::Invalid(what.to_owned()));
     }
-    let mut target = crate::jobs::shares::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
+    let mut target = crate::jobs::share_jobs::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
     let mut fetch = target.url().map(|url| fetch(request, name, url));
     let (sources, settings) = (
         jobs.cx.node.sources(),
@@ -492,7 +492,7 @@ impl SourceAccess for JobAccess<'_> {
     async fn share(&self, url: &Url) -> Result<ResolvedFiles, Error> {
         let mut contents = ResolvedFiles::default();
         for (part, fetch) in
-            Box::pin(crate::jobs::shares::parts_of(self.jobs, url.as_str())).await?
+            Box::pin(crate::jobs::share_jobs::parts_of(self.jobs, url.as_str())).await?
         {
             let mut file = File::of(fetch);
             file.entry.length = Some(part.length);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_record::{Budget, MAX_VALUE_BYTES, UnsignedEntry, child_key};
 use tracing::warn;
 

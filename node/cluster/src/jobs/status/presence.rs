@@ -15,13 +15,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::local;
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::entries::job::{File, Job};
 use crate::error::Error;
-use crate::jobs::catalogue::enter_jobs;
 use crate::jobs::creation::resolve::JobAccess;
-use crate::jobs::names::named;
-use crate::jobs::{Jobs, shares};
+use crate::jobs::name_import::enter_jobs;
+use crate::jobs::name_matching::named;
+use crate::jobs::{Jobs, share_jobs};
 
 /// Says whether the asked host has all of something. A job of that name says what the name means.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -61,12 +61,12 @@ pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<H
         return Ok(reply);
     }
     let Ok(share::Target::Name(name) | share::Target::Labelled(name, _)) =
-        shares::parse(&request.name, "")
+        share_jobs::parse(&request.name, "")
     else {
         return Ok(reply);
     };
     // `get` asks the name's host for a version that has not spread yet, so a yes must be about that version too.
-    Box::pin(shares::catch_up(&jobs, &name)).await;
+    Box::pin(share_jobs::catch_up(&jobs, &name)).await;
     Box::pin(answer(&jobs, &actor, request)).await
 }
 
@@ -86,12 +86,15 @@ async fn answer(
     };
     // Whoever knows the key of a secret share may read it.
     if let Ok(address @ Address { key: Some(_), .. }) = name.parse::<Address>()
-        && let Some(job) = jobs.all().values().find(|it| shares::is_at(it, &address))
+        && let Some(job) = jobs
+            .all()
+            .values()
+            .find(|it| share_jobs::is_at(it, &address))
     {
         return Ok(plain(local::has_files(jobs, job)));
     }
     let is_id = name.parse::<u32>().is_ok();
-    let mut target = shares::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
+    let mut target = share_jobs::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
     let mut found = named(jobs, &name).await;
     if matches!(target, Target::Share(_)) && found.is_empty() {
         found = named(jobs, &target.key()).await;
@@ -124,7 +127,7 @@ async fn answer(
         }
     }
     // A pin keeps the files of an image whose tag has ended, but no engine can pull that tag.
-    if let Ok(share::Target::Name(tag)) = shares::parse(&name, "")
+    if let Ok(share::Target::Name(tag)) = share_jobs::parse(&name, "")
         && tag.image().is_some()
     {
         found.retain(|job| job.spec.share.is_some());

@@ -13,10 +13,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::actor::Actor;
+use crate::command_author::Actor;
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::catalogue::enter_jobs;
+use crate::jobs::name_import::enter_jobs;
 
 /// The limit on the models about which one command asks their hub.
 /// `ls` hides further private models, but `has` tries the one that it is given.

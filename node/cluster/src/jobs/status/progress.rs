@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dfnode_gossip::PeerId;
-use dfnode_node::hooks::HoldError;
+use dfnode_node::internal_api::HoldError;
 use dfnode_node::store::UnsavedHold;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

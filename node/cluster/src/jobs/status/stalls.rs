@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dfnode_node::hooks::STALLED_AFTER;
+use dfnode_node::internal_api::STALLED_AFTER;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 

@@ -18,7 +18,7 @@ use super::view::{JobState, JobView};
 use crate::entries::job::Job;
 use crate::jobs::Jobs;
 use crate::jobs::blocked::first_block;
-use crate::jobs::ending::{due_ends, has_stalled, may_replace};
+use crate::jobs::lifecycle::{due_ends, has_stalled, may_replace};
 use crate::jobs::placement::{Placement, place};
 use crate::members::roster::{Host, Roster};
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use dfnode_api::names::Audience;
 use dfnode_content::catalogue::NamedVersion;
-use dfnode_node::hooks::{BatchRecord, Record, Snapshot};
+use dfnode_node::internal_api::{BatchRecord, Record, Snapshot};
 use dfnode_node::ops::Principal;
 use dfnode_source::image_names::IMAGE_REGISTRY;
 use dfnode_view::Text;
 use dfnode_view::content::Kind;
 use dfnode_view::downloads::Subject;
 
-use super::{Visibility, parts};
+use super::{Visibility, image_totals};
 use crate::view::View;
 use crate::view::names::{NamesByTask, ParsedUrl, is_public_image};
 
@@ -143,7 +143,7 @@ pub(super) async fn read(view: &View, sight: &Visibility) -> Vec<NamedDownload> 
     let mut batches: BTreeMap<_, _> = batches
         .map(|it| (it.number, NamedDownload::of_batch(it, sight)))
         .collect();
-    let (mut entries, mut images) = (Vec::new(), parts::DownloadGroups::default());
+    let (mut entries, mut images) = (Vec::new(), image_totals::DownloadGroups::default());
     for mut record in records {
         let address = address(&record);
         let groups = groups_of(&record, address.as_ref());

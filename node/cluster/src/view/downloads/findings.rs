@@ -3,7 +3,7 @@
 use dfnode_api::get::{GetError, Outcome};
 use dfnode_base::ambient::unix_millis;
 use dfnode_node::get::WaitReason;
-use dfnode_node::hooks::{Incidents, Record};
+use dfnode_node::internal_api::{Incidents, Record};
 use dfnode_view::problems::{Finding, ProblemKind};
 use dfnode_view::traffic::Origins;
 use dfnode_view::{Names, Text};

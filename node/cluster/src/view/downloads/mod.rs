@@ -1,12 +1,12 @@
 //! Turns the node's journal of downloads into rows and maps.
 //!
-//! `entries` names each download and each batch, `parts` sums up images and shares, `scope` chooses those that a question
-//! means, and `findings` looks for problems.
+//! `entries` names each download and each batch, `image_totals` sums up images and shares, `selection` chooses those that
+//! a question means, and `findings` looks for problems.
 
 mod entries;
 mod findings;
-mod parts;
-mod scope;
+mod image_totals;
+mod selection;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use std::ops::Range;
 use dfnode_api::get::Outcome;
 use dfnode_base::limits::ByteRate;
 use dfnode_node::get::WaitReason;
-use dfnode_node::hooks::Record;
+use dfnode_node::internal_api::Record;
 use dfnode_node::ops::Principal;
 use dfnode_node::{Settings, store};
 use dfnode_tracker::TaskId;
@@ -22,10 +22,10 @@ use dfnode_view::downloads::{
     self, Download, Progress, Run, Spread, State, Subject, Trouble, Wait,
 };
 use dfnode_view::traffic::Origins;
-use dfnode_view::{Summary, Text, waves};
+use dfnode_view::{Summary, Text, download_waves};
 
 use self::entries::NamedDownload;
-pub(super) use self::scope::Scope;
+pub(super) use self::selection::Scope;
 use super::{View, members};
 use crate::entries::job::bytes_of;
 
@@ -88,7 +88,7 @@ fn by_id<E: std::borrow::Borrow<NamedDownload>>(
 impl HostDownloads {
     pub(super) async fn of(view: &View, sight: Visibility, scope: Scope<'_>) -> Self {
         let all = entries::read(view, &sight).await;
-        let rows = by_id(scope::select(view, &sight, &all, scope).await);
+        let rows = by_id(selection::select(view, &sight, &all, scope).await);
         Self {
             who: sight.who,
             host: members::own_name(&view.cx),
@@ -161,7 +161,7 @@ impl HostDownloads {
         let all = self
             .shown()
             .map(|(subject, run)| Download::of(subject.clone(), &run));
-        waves::merge(&mut summary.downloads, all.filter(wanted).collect());
+        download_waves::merge(&mut summary.downloads, all.filter(wanted).collect());
     }
 
     /// Adds one file and its map to a summary. The map tells no more than any member learns by asking for the blocks.

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use dfnode_api::access::task_of;
 use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_node::notes::Reach;
 use dfnode_node::ops::SoughtTask;
 use dfnode_source::{Entry, Page, below, decode, is_web, normalize};
 use tokio::time::Instant;
 use url::{Position, Url};
 
-use super::claims::{ClaimOrigin, Claims, KnownVersions, words};
+use super::folder_listing::{Item, Tree, folders_of, names_version};
+use super::note_topic::{CLOSED, RefusalAge, Topic};
 use super::state::Notes;
-use super::topic::{CLOSED, RefusalAge, Topic};
-use super::tree::{Item, Tree, folders_of, names_version};
+use super::version_claims::{ClaimOrigin, Claims, KnownVersions, words};
 use crate::catalogue::Catalogue;
-use crate::catalogue::rule::VersionChooser;
+use crate::catalogue::name_resolution::VersionChooser;
 use crate::{Selection, Target, moved};
 
 /// The limit on the files that `has` compares with the notes. A download notes no longer listing.

@@ -6,16 +6,16 @@ use dfnode_api::access::kept_access::Token;
 use dfnode_api::sources::with_retries;
 use dfnode_node::OutagePulls;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::{Redacted, is_web};
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::folder;
+use super::folder_listing::Tree;
 use super::repository::{JobListing, KeptPin, PublicFiles, Repository};
 use super::state::Notes;
-use super::tree::Tree;
 use crate::image::ImagePart;
 use crate::resolve::{File, ResolvedFiles, Source};
 

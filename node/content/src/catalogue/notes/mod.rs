@@ -4,28 +4,28 @@
 //! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
 //! Only `repository/kept` notes what needs a token. A caller's own `--cacert` has separate notes.
 //!
-//! - `topic` reads and writes the notes of one registry, repository or folder. `chunked` divides long ones.
-//! - `claims` stores the numbered versions of tags, branches and folders, for the rule for names.
+//! - `note_topic` reads and writes the notes of one registry, repository or folder. `chunked` divides long ones.
+//! - `version_claims` stores the numbered versions of tags, branches and folders, for the rule for names.
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
-//!   `tree`. [`crate::registry`] words those of images.
+//!   `folder_listing`. [`crate::registry`] words those of images.
 //! - `stale_if_error` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
 //! - `resolution` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
-mod authorize;
 mod chunked;
-pub(crate) mod claims;
 mod folder;
+pub(crate) mod folder_listing;
+mod grant_scope;
 pub mod job;
+pub(crate) mod note_topic;
 mod owner;
 mod refusal_id;
 mod repository;
 mod resolution;
 mod stale_if_error;
 mod state;
-pub(crate) mod topic;
-pub(crate) mod tree;
+pub(crate) mod version_claims;
 
+pub use self::folder_listing::{Item, Tree, is_of_nothing};
 pub use self::repository::{HubPage, MAX_PAGE_BYTES, NoteBody, NotedFile, Repository, WantedFiles};
 pub use self::state::Notes;
-pub use self::tree::{Item, Tree, is_of_nothing};

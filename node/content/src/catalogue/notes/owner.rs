@@ -9,10 +9,10 @@ use dfnode_source::hubs::HubPath;
 use dfnode_source::secrets;
 use dfnode_tracker::SourceFailure;
 
+use super::note_topic::key_of;
 use super::repository::{Repository, anonymous};
 use super::stale_if_error::{is_down, is_ordinary, probe};
 use super::state::Notes;
-use super::topic::key_of;
 
 impl Notes {
     /// Finds the owner that `place` lacks. Returns `None` if the hub names none.

@@ -9,7 +9,7 @@ use dfnode_base::ambient::seed;
 use dfnode_node::notes::{Found, Note, Reach};
 use serde::{Deserialize, Serialize};
 
-use super::topic::Topic;
+use super::note_topic::Topic;
 
 /// How many other writers an id remembers.
 const MAX_EARLIER: usize = 2;

@@ -1,21 +1,23 @@
 //! The notes of a hub's repository.
 //!
-//! - `publicity` notes the files of downloads, if the hub gives them without a login. `anonymous_refusals` ends those notes.
-//! - `job_listing` has the files of a job. `public_files` asks which of them are public, and `checks` keeps the answer current.
-//! - `kept_access` has the notes of the pins that keep access to the other files, and `refusals` ends that access.
+//! - `public_answers` notes the files of downloads, if the hub gives them without a login. `anonymous_refusals` ends
+//!   those notes.
+//! - `job_listing` has the files of a job. `public_files` asks which of them are public, and `public_checks` keeps the
+//!   answer current.
+//! - `kept_access` has the notes of the pins that keep access to the other files, and `token_refusals` ends that access.
 //! - `branch`, `availability` and `partial_listing` find the commit that a branch means.
 
 mod anonymous_refusals;
 mod availability;
 mod branch;
-mod checks;
 mod file_set;
 mod job_listing;
 mod kept_access;
 mod partial_listing;
+mod public_answers;
+mod public_checks;
 mod public_files;
-mod publicity;
-mod refusals;
+mod token_refusals;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +25,7 @@ use std::time::Duration;
 use dfnode_api::stale_if_error::StaleResolution;
 use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_node::notes::{Note, Reach};
 use dfnode_source::hubs::{File, FileQuery, HubPath, is_hash};
 use serde::{Deserialize, Serialize};
@@ -35,13 +37,13 @@ pub use self::branch::WantedFiles;
 pub(super) use self::job_listing::JobListing;
 pub(super) use self::kept_access::KeptPin;
 pub(super) use self::public_files::PublicFiles;
+use super::folder_listing::{Tree, folders_of};
+use super::note_topic::{RefusalAge, Topic, answer_in, key_of};
 use super::state::Notes;
-use super::topic::{RefusalAge, Topic, answer_in, key_of};
-use super::tree::{Tree, folders_of};
 
 /// The limit on a page of a hub's API that is held in memory. The hub's have 1,000 entries.
 pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
-/// The kind of tree that a job carries. Anybody may read those of its files that have a digest and are [checked](checks).
+/// The kind of tree that a job carries. Anybody may read those of its files that have a digest and are [checked](public_checks).
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";

@@ -9,10 +9,10 @@ use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_source::{Entry, Page};
 
 use super::folder;
+use super::folder_listing::Tree;
 use super::repository::{Repository, WantedFiles};
 use super::state::Notes;
-use super::tree::Tree;
-use crate::registry::tag;
+use crate::registry::tag_history;
 use crate::{Selection, Target};
 
 /// The `tree` of a hub's folder as one page.
@@ -41,7 +41,7 @@ impl Notes {
     #[dfnode_base::compiled_once]
     pub async fn would_mean(self: &Arc<Self>, target: &Target) -> Option<StaleResolution> {
         if let Target::Image(name) = target {
-            return Box::pin(tag::would_mean(&self.node, name)).await;
+            return Box::pin(tag_history::would_mean(&self.node, name)).await;
         }
         let url = self.node.hooks().normalized(target.url()?).await;
         let all = Selection::default();

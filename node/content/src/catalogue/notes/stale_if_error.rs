@@ -18,11 +18,11 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 
 use super::folder;
+use super::folder_listing::Tree;
+use super::note_topic::key_of;
 use super::repository::{AFRESH, NotedFile, Repository, WantedFiles};
 use super::resolution::page_of;
 use super::state::Notes;
-use super::topic::key_of;
-use super::tree::Tree;
 use crate::Selection;
 
 /// How many retries must fail before a job's listing answers for a folder. The folder may have grown since the job.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dfnode_http::{OutageReason, OutageTimeout};
 use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::{Incident, Incidents};
+use dfnode_node::internal_api::{Incident, Incidents};
 use dfnode_node::notes::Note;
 use dfnode_source::hubs::{ExtendedGrant, FileQuery, Grant, HubPath};
 use dfnode_tracker::{Extent, SourceFailure};
@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::folder_listing::{MAX_TREE_BYTES, Tree};
+use super::note_topic::{Key, RENEWAL, Topic, key_of};
 use super::refusal_id::RefusalIds;
-use super::topic::{Key, RENEWAL, Topic, key_of};
-use super::tree::{MAX_TREE_BYTES, Tree};
 use crate::upstream::{ExpiringMap, KeyedLocks};
 
 /// How long a hub that is alive gets before notes answer a caller who has no timeout.

@@ -11,14 +11,14 @@ use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use url::Url;
 
-use super::folder::{Folder, names_of, shows_more};
 use super::html::{Link, LinkRole, MAX_TEXTS};
 use super::index_page::{IndexPage, has_type};
+use super::link_scope::{Folder, names_of, shows_more};
 use super::probe::{self, LinkTarget};
 use crate::file_names::{extension, is_page, is_same_path};
 use crate::listing::{Entry, PageBudget};
 use crate::redact::host_of;
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::response::failure::final_;
 
 /// The limit on the further pages of one folder's listing.

@@ -5,8 +5,8 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, LAST_MODIFIED, LINK
 use serde::Deserialize;
 use url::Url;
 
-use super::folder::{Folder, names_of};
 use super::html::{Link, LinkRole, MAX_LINKS, PageSummary};
+use super::link_scope::{Folder, names_of};
 use crate::backends::url_parts::encode;
 use crate::backends::xml;
 use crate::file_names::{self, extension, is_page};

@@ -1,9 +1,9 @@
 //! Web servers, whose folders are listed by WebDAV or by their index pages.
 
 mod crawl;
-pub(crate) mod folder;
 mod html;
 pub(crate) mod index_page;
+pub(crate) mod link_scope;
 mod probe;
 pub(crate) mod webdav;
 
@@ -15,11 +15,11 @@ use hyper::{Method, StatusCode};
 use tokio::time::timeout;
 use url::Url;
 
-use self::folder::Folder;
+use self::link_scope::Folder;
 use crate::backend::Backend;
 use crate::file_names;
 use crate::listing::{BY_INDEX, Entry, Page};
-use crate::request::requester::Requester;
+use crate::request::metadata_requests::Requester;
 use crate::request::send::FinalResponse;
 use crate::response::failure::{SourceFuture, final_};
 use crate::sign::HttpRules;

@@ -8,12 +8,12 @@ use hyper::header::{CONTENT_LENGTH, ETAG, HeaderMap, LAST_MODIFIED, LOCATION};
 use tokio::time::sleep;
 use url::Url;
 
-use super::folder::{Folder, with_slash};
 use super::index_page::{IndexPage, has_type};
+use super::link_scope::{Folder, with_slash};
 use crate::backends::url_parts::below;
 use crate::file_names::{extension, is_page, is_same_path};
 use crate::listing::Entry;
-use crate::request::requester::{Document, MAX_PAGE_BYTES, Requester};
+use crate::request::metadata_requests::{Document, MAX_PAGE_BYTES, Requester};
 use crate::request::send::FinalResponse;
 use crate::response::head::text;
 

@@ -3,7 +3,7 @@
 use dfnode_tracker::SourceFailure;
 use url::Url;
 
-use super::folder::{Folder, names_of};
+use super::link_scope::{Folder, names_of};
 use crate::backends::xml::{self, Fields};
 use crate::listing::{Entry, PageBudget};
 use crate::response::failure::final_;

@@ -5,12 +5,12 @@ use quinn::RecvStream;
 use tokio::task::JoinSet;
 
 use super::{CODE_GIVEN_UP, CODE_UNKNOWN_KIND, CODE_UNWANTED};
-use crate::arrival::EventSender;
 use crate::blocks::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
 use crate::blocks::header::{BlockHeader, HEADER_BYTES};
 use crate::blocks::receiving::{STREAM_TIMEOUT, receive};
 use crate::connection::close::Close;
 use crate::connection::endpoint::MAX_BLOCK_STREAMS;
+use crate::event_queue::EventSender;
 use crate::link::Link;
 
 /// Chunks read from QUIC at a time.

@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::{Repository, lag_ms, text};
+use crate::catalogue::notes::note_topic::{
+    CLOSED, MAX_TRANSIT, REOPENED, RefusalAge, Topic, key_of,
+};
 use crate::catalogue::notes::refusal_id::{RefusalId, covers, latest};
-use crate::catalogue::notes::topic::{CLOSED, MAX_TRANSIT, REOPENED, RefusalAge, Topic, key_of};
 
 /// The name of the refusal in the topic that all spellings of a repository share.
 const REFUSAL: &str = "refusal";

@@ -11,8 +11,8 @@ use super::anonymous_refusals::AnonymousRefusals;
 use super::{FILES, NoteBody, Repository, WantedFiles};
 use crate::Selection;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::tree::folders_of;
-use crate::catalogue::rule::{Availability, VersionClaim};
+use crate::catalogue::name_resolution::{Availability, VersionClaim};
+use crate::catalogue::notes::folder_listing::folders_of;
 
 /// How far a search goes.
 #[derive(Clone, Copy)]

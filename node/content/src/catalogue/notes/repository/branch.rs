@@ -23,9 +23,9 @@ use super::availability::SearchDepth;
 use super::{NoteBody, Repository, text};
 use crate::Selection;
 use crate::catalogue::Catalogue;
-use crate::catalogue::notes::claims::{Claims, HAS_CLAIM, KnownVersions, words};
-use crate::catalogue::notes::tree::{Tree, folders_of};
-use crate::catalogue::rule::{self, VersionChooser, VersionClaim};
+use crate::catalogue::name_resolution::{self, VersionChooser, VersionClaim};
+use crate::catalogue::notes::folder_listing::{Tree, folders_of};
+use crate::catalogue::notes::version_claims::{Claims, HAS_CLAIM, KnownVersions, words};
 use crate::target::key_of_place;
 
 /// The files that a caller wants.
@@ -148,7 +148,7 @@ impl Repository {
         let known = self
             .known(AnonymousRefusals::default(), Reach::Keepers)
             .await;
-        let claims = rule::in_order(&known.counting(true));
+        let claims = name_resolution::in_order(&known.counting(true));
         claims.first().is_some_and(|it| it.version != commit)
     }
 
@@ -243,12 +243,17 @@ impl Repository {
         for (claim, listing) in candidates.iter().zip(&listings) {
             let mut paths = listing.as_ref().unwrap_or(&known).clone();
             // No program needs a README that it does not ask for.
-            paths.retain(|path| !rule::is_description(path) || path.starts_with(&self.place.path));
+            paths.retain(|path| {
+                !name_resolution::is_description(path) || path.starts_with(&self.place.path)
+            });
             stocks.push(self.stock(claim, paths, takes_on_trust, search));
         }
         let stocks = join_all(stocks).await;
         let mut all = Vec::new();
-        for (lacking, listing) in rule::lacking_of_usual(&stocks).into_iter().zip(listings) {
+        for (lacking, listing) in name_resolution::lacking_of_usual(&stocks)
+            .into_iter()
+            .zip(listings)
+        {
             let can_answer = listing.is_some() || !is_folder;
             all.push(can_answer.then_some(lacking));
         }
@@ -271,7 +276,7 @@ impl Repository {
             let known = top.known(closure, Reach::Keepers).await;
             let claims = counting(&known);
             let mut meant = None;
-            if let Some(last) = rule::in_order(&claims)
+            if let Some(last) = name_resolution::in_order(&claims)
                 .first()
                 .filter(|it| it.version != commit)
             {
@@ -357,7 +362,8 @@ impl Repository {
             usual.clone_into(&mut branch.place.revision);
         }
         let closure = self.closures(Reach::Here).await;
-        let mut known = rule::in_order(&counting(&branch.known(closure, Reach::Here).await));
+        let mut known =
+            name_resolution::in_order(&counting(&branch.known(closure, Reach::Here).await));
         known.retain(|it| it.version != commit);
         let name = format!("unchanged {commit} {}", self.place.path);
         if known.is_empty() || !self.is_news(&name, "") {

@@ -7,8 +7,8 @@ use dfnode_source::hubs::{File, HubPath};
 
 use super::{FILES, NoteBody, Repository, text};
 use crate::catalogue::notes::chunked;
-use crate::catalogue::notes::topic::RefusalAge;
-use crate::catalogue::notes::tree::{Item, Tree, folders_of};
+use crate::catalogue::notes::folder_listing::{Item, Tree, folders_of};
+use crate::catalogue::notes::note_topic::RefusalAge;
 
 /// The files of a longer listing get no notes of their own, which would push all others out.
 const MAX_SHORT_FILES: usize = 1000;

@@ -11,7 +11,7 @@ use dfnode_source::hubs::is_hash;
 
 use super::anonymous_refusals::AnonymousRefusals;
 use super::{NoteBody, Repository, text};
-use crate::catalogue::notes::tree::{Item, Tree};
+use crate::catalogue::notes::folder_listing::{Item, Tree};
 
 /// The kind of tree that has only paths.
 const PATHS: &str = "paths";

@@ -12,19 +12,19 @@ use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_http::AUTHORIZATION_TTL;
 use dfnode_node::get::Fetch;
-use dfnode_node::hooks::JobNote;
+use dfnode_node::internal_api::JobNote;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{File, Grant, HubPath};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::term::{AccessPin, AccessTerm, TERM};
+use super::pin_terms::{AccessPin, AccessTerm, TERM};
 use super::token::{GrantedFiles, LatestTokenNotes};
+use crate::catalogue::notes::note_topic::key_of;
 use crate::catalogue::notes::repository::job_listing::JobListing;
 use crate::catalogue::notes::repository::{Repository, lag_ms, text};
 use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, TokenProgress};
-use crate::catalogue::notes::topic::key_of;
 
 /// A host notes a grant again after this part of the pin's time, and at least once a minute.
 const RENEWALS: u32 = 10;

@@ -3,14 +3,14 @@
 //! Such a pin carries a term, and has its other notes under [names of their own](super::Topic::of_pins), which only an
 //! admitted caller's search reads. While a repository has a term, hosts note which files its hub gives to each token.
 //!
-//! - `term` has what a pin says, and `token` the notes about one token.
-//! - `lineage` says which files a pin shares with earlier ones.
-//! - `granting` writes those notes, and `admission` reads them during an outage.
+//! - `pin_terms` has what a pin says, and `token` the notes about one token.
+//! - `inherited_grants` says which files a pin shares with earlier ones.
+//! - `granting` writes those notes, and `outage_check` reads them during an outage.
 
-mod admission;
 mod granting;
-mod lineage;
-mod term;
+mod inherited_grants;
+mod outage_check;
+mod pin_terms;
 mod token;
 
 pub(crate) use self::granting::KeptPin;

@@ -11,9 +11,9 @@ use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::catalogue::notes::note_topic::{MAX_TRANSIT, key_of};
 use crate::catalogue::notes::refusal_id::{RefusalId, covers};
 use crate::catalogue::notes::repository::{JobListing, Repository, lag_ms, text};
-use crate::catalogue::notes::topic::{MAX_TRANSIT, key_of};
 
 /// The limit on the tokens without a known acceptance that get a note in ten minutes. Made-up tokens would otherwise
 /// push all other notes out.
