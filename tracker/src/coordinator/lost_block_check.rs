@@ -138,7 +138,10 @@ impl Table {
             self.search_holders(cx, limits);
         }
         self.changed(cx.now);
-        self.welcome_waiting(cx, limits, None);
+        for peer in self.registrants.wanting() {
+            let lease = self.next_lease(cx, limits, peer);
+            self.welcome(cx, peer, 0, lease, &[]);
+        }
         self.fail_if_no_reader(cx);
     }
 }
