@@ -21,7 +21,7 @@ struct Crowd {
     cluster: Cluster,
     /// The blocks that each started read has yet to deliver, by lease id.
     rests: BTreeMap<u64, Range<u32>>,
-    /// The blocks that the source was asked for.
+    /// The blocks that the source was asked for, except in races that began while no node paused.
     requested: usize,
 }
 
@@ -56,7 +56,10 @@ impl Crowd {
                     cluster.head(node);
                     0..cluster.blocks(node) / 3
                 };
-                self.requested += run.len();
+                // The links here are far slower than the source, so a zone that stays behind rightly races them.
+                if !(cluster.paused.is_empty() && cluster.nodes[node].is_race(&task(), lease.id)) {
+                    self.requested += run.len();
+                }
                 run
             });
             let (now, tracker) = (cluster.now, &mut cluster.nodes[node]);
