@@ -171,6 +171,8 @@ pub struct Pack {
     pub reused: ReusedBytes,
     /// The bytes that the source has sent so far. A read delivers none before it has all.
     pub gathered: AtomicU64,
+    /// The files that the source has authorized so far without sending them.
+    pub checked: AtomicU64,
     /// Gets its files with the caller's credentials.
     pub reader: Box<dyn PackReader>,
 }

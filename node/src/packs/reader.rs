@@ -228,6 +228,8 @@ impl Reader {
             are_public[index] = found.is_public;
             if has_bytes {
                 files[index] = Some(found);
+            } else {
+                pack.checked.fetch_add(1, Ordering::Relaxed);
             }
         }
         drop(answers);

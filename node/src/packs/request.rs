@@ -150,6 +150,7 @@ pub(crate) async fn prepare(
         tag,
         reused: ReusedBytes::default(),
         gathered: 0.into(),
+        checked: 0.into(),
         reader: Box::new(reader),
     }))
 }

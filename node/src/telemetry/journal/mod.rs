@@ -299,6 +299,7 @@ impl RunningDownload {
             bytes: [summary.from_peers, summary.from_source, summary.from_cache],
             rates: [0; 3],
             from_parent: ending.from_parent.min(summary.from_source),
+            checked_files: 0,
             peers: summary.peers,
             waiting_for: None,
             stalled_for: None,
@@ -318,6 +319,7 @@ impl RunningDownload {
         {
             let length = pack.files.iter().map(|it| it.length).sum();
             record.bytes[1] = pack.gathered.load(Ordering::Relaxed).min(length);
+            record.checked_files = pack.checked.load(Ordering::Relaxed);
         }
         let reading = self.readings.lock().take(now, record.bytes);
         let is_receiving = cell.source().is_some_and(|it| it.silence < RATE_WINDOW);

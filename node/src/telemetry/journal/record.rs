@@ -81,6 +81,8 @@ pub struct Record {
     pub rates: [u64; 3],
     /// Of the bytes from the source, those that a parent cluster has supplied.
     pub from_parent: u64,
+    /// The files that the source has authorized, in packs that have no bytes yet.
+    pub checked_files: u64,
     /// The peers that it exchanges blocks with.
     pub peers: u32,
     /// What it waits for.

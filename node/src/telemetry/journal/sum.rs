@@ -18,6 +18,7 @@ pub(super) struct Sum {
     pub(super) length: u64,
     pub(super) bytes: [u64; 3],
     from_parent: u64,
+    checked_files: u64,
     peers: u32,
     waits: WaitHistory,
     /// What each running download waits for.
@@ -45,6 +46,7 @@ impl Sum {
             self.rates[at] += record.rates[at] * u64::from(outcome.is_none());
         }
         self.from_parent = self.from_parent.saturating_add(record.from_parent);
+        self.checked_files += record.checked_files;
         self.reasons.extend(record.waiting_for);
         for (reason, time) in &record.waits.times {
             self.waits.add(*reason, *time);
@@ -93,6 +95,7 @@ impl Sum {
                 None => self.rates,
             },
             from_parent: self.from_parent,
+            checked_files: self.checked_files,
             peers: self.peers,
             waiting_for: commonest
                 .or_else(|| longest.map(|(reason, _)| *reason))

@@ -1,5 +1,8 @@
 //! `top`, `why`, `ls` and `status` show what people have asked for, and no pack.
 
+use std::thread;
+use std::time::Duration;
+
 use dfnode_tests::files::noise;
 use dfnode_tests::wait::wait_until;
 use serde_json::{Value, json};
@@ -108,6 +111,26 @@ fn the_row_of_a_private_folder_stays_private() {
     for args in [&["why", "set"][..], &["why", "--files", id], &["top"]] {
         assert!(!b.run(args).stdout.contains("data/set"), "{args:?}");
     }
+}
+
+/// A private pack gives no byte before the store has authorized each of its files.
+#[test]
+fn a_store_that_answers_many_checks_is_not_slow() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], mut folder) = (cluster.each(), Folder::new(&cluster, &["ann"]));
+    for number in FILES..600 {
+        folder.put(&name(number), &["ann"]);
+    }
+    folder.get(a, Some("ann"), "out");
+    folder.store.set_pause(Duration::from_millis(25));
+    thread::scope(|scope| {
+        let download = scope.spawn(|| folder.get(b, Some("ann"), "out"));
+        wait_until("the end of the download", || {
+            let problems = b.json(&["status", "--all"])["problems"].to_string();
+            assert!(!problems.contains("slow-source"), "{problems}");
+            download.is_finished()
+        });
+    });
 }
 
 #[test]

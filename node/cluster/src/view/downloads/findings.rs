@@ -16,7 +16,7 @@ use crate::view::View;
 /// A source is slow if a host has waited this long for it, and all its downloads from there got less than this each second.
 const SLOW_SECONDS: u64 = 5;
 const SLOW_RATE: u64 = 1 << 20;
-/// A store that sends this many small files each second is not slow, however few bytes those are.
+/// A store that sends or authorizes this many small files each second is not slow, however few bytes those are.
 const SLOW_FILES_PER_SECOND: u64 = 16;
 
 impl HostDownloads {
@@ -47,7 +47,9 @@ impl HostDownloads {
             let limit = SLOW_RATE.min(mean_length.saturating_mul(SLOW_FILES_PER_SECOND));
             let is_recent = record.end.as_ref().is_none_or(|(end, _)| *end >= since);
             // Packs arrive in bursts, and between two the store may be answering hundreds of checks.
-            let fastest = rate.saturating_add(record.rates[0]).max(mean_rate(record));
+            let checked = record.checked_files.saturating_mul(mean_length);
+            let mean = mean_rate(record).saturating_add(checked / seconds_taken(record));
+            let fastest = rate.saturating_add(record.rates[0]).max(mean);
             (is_recent && fastest < limit).then(|| Finding {
                 amount: rate,
                 since_unix_ms: Some(record.began_unix_ms),
@@ -154,12 +156,18 @@ const fn is_left_out(error: &GetError) -> bool {
 
 /// The rate since the download began, from all origins.
 fn mean_rate(record: &Record) -> u64 {
+    Origins::from(record.bytes).total() / seconds_taken(record)
+}
+
+/// At least one.
+fn seconds_taken(record: &Record) -> u64 {
     let end = record
         .end
         .as_ref()
         .map_or_else(unix_millis, |(end, _)| *end);
-    let took = end.saturating_sub(record.began_unix_ms).div_ceil(1000);
-    Origins::from(record.bytes).total() / took.max(1)
+    end.saturating_sub(record.began_unix_ms)
+        .div_ceil(1000)
+        .max(1)
 }
 
 /// The rate at which the source has sent while the download waited for it, if that took long. A job yields on purpose,
