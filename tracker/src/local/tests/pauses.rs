@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use dfnode_gossip::Now;
+
 use super::cluster::{Cluster, bytes, task};
 use crate::file::ids::BlockIndex;
 use crate::output::Output;
@@ -21,8 +23,10 @@ struct Crowd {
     cluster: Cluster,
     /// The blocks that each started read has yet to deliver, by lease id.
     rests: BTreeMap<u64, Range<u32>>,
-    /// The blocks that the source was asked for, except in races that began while no node paused.
+    /// The blocks that the source was asked for, except in races after `may_race`.
     requested: usize,
+    /// The links here are far slower than the source, so a zone that is still behind by then rightly races them.
+    may_race: Option<Now>,
 }
 
 impl Crowd {
@@ -36,6 +40,7 @@ impl Crowd {
             cluster,
             rests: BTreeMap::new(),
             requested: 0,
+            may_race: None,
         }
     }
 
@@ -56,8 +61,8 @@ impl Crowd {
                     cluster.head(node);
                     0..cluster.blocks(node) / 3
                 };
-                // The links here are far slower than the source, so a zone that stays behind rightly races them.
-                if !(cluster.paused.is_empty() && cluster.nodes[node].is_race(&task(), lease.id)) {
+                let is_late = self.may_race.is_some_and(|at| cluster.now >= at);
+                if !(is_late && cluster.nodes[node].is_race(&task(), lease.id)) {
                     self.requested += run.len();
                 }
                 run
@@ -108,6 +113,7 @@ fn a_pause_at_any_moment_costs_no_copy() {
             crowd.cluster.paused.insert(node);
             crowd.run(ticks);
             crowd.cluster.paused.clear();
+            crowd.may_race = zones.contains(&"b").then(|| crowd.cluster.now + TICK * 30);
             let case = format!("{zones:?}, node {node}, {ticks} ticks from {moment}");
             let is_done = (0..200).any(|_| {
                 crowd.tick();
