@@ -319,7 +319,8 @@ impl RunningDownload {
         {
             let length = pack.files.iter().map(|it| it.length).sum();
             record.bytes[1] = pack.gathered.load(Ordering::Relaxed).min(length);
-            record.checked_files = pack.checked.load(Ordering::Relaxed);
+            let checked = pack.checked.load(Ordering::Relaxed);
+            record.checked_files = checked.min(pack.files.len() as u64);
         }
         let reading = self.readings.lock().take(now, record.bytes);
         let is_receiving = cell.source().is_some_and(|it| it.silence < RATE_WINDOW);

@@ -134,6 +134,22 @@ fn a_store_that_answers_many_checks_is_not_slow() {
 }
 
 #[test]
+fn a_store_that_answers_few_checks_is_slow() {
+    let cluster = Cluster::start(&["", ""]);
+    let ([a, b], folder) = (cluster.each(), Folder::new(&cluster, &["ann"]));
+    folder.get(a, Some("ann"), "out");
+    folder.store.set_pause(Duration::from_millis(200));
+    thread::scope(|scope| {
+        scope.spawn(|| folder.get(b, Some("ann"), "out"));
+        wait_until("the problem", || {
+            let problems = b.json(&["status", "--all"])["problems"].to_string();
+            problems.contains("slow-source")
+        });
+        folder.store.set_pause(Duration::ZERO);
+    });
+}
+
+#[test]
 fn counts_are_of_files_and_follow_a_removal() {
     let cluster = Cluster::start(&[""]);
     let ([a], folder) = (cluster.each(), Folder::new(&cluster, &[]));
