@@ -3,7 +3,7 @@
 mod ca_bundle;
 mod child;
 mod embedded_node;
-pub(crate) mod env;
+pub(crate) mod env_command;
 pub(crate) mod summary;
 pub(crate) mod variables;
 

@@ -101,7 +101,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, ExitError> {
             run_on(one_thread(&cli.log)?, get::command(*args))
         }
         Command::Exec(args) => run_on(one_thread(&cli.log)?, exec::command(&args)),
-        Command::Env(args) => run_on(one_thread(&cli.log)?, exec::env::command(&args)),
+        Command::Env(args) => run_on(one_thread(&cli.log)?, exec::env_command::command(&args)),
         Command::Status(args) if args.all => run_on(
             one_thread(&cli.log)?,
             view::status(&args.common, args.check),

@@ -28,7 +28,7 @@ use crate::intercept::ca::Ca;
 use crate::intercept::leaf::LeafCache;
 use crate::intercept::rejections::CertificateRejections;
 use crate::origin::{Authority, Origin, Scheme};
-use crate::pull_log::Pulls;
+use crate::pull_stats::Pulls;
 use crate::s3::{Grants, Readers};
 use crate::serve::bad_sha512_copies::CorruptBlobs;
 use crate::serve::shared_image::Layout;

@@ -10,7 +10,7 @@
 //! - `serve` has a handler for each kind of request, and fails over from the node to the upstream.
 //! - `hub` and `s3` serve the clients of model hubs and stores. `tools` says which servers those are, and what a package is.
 //! - `context` is the context that all handlers use. It asks upstreams and registries through `dfnode-content`.
-//! - `bypass` counts what is relayed or tunnelled, by its reason, and `pull_log` records which engines use the proxy;
+//! - `bypass` counts what is relayed or tunnelled, by its reason, and `pull_stats` records which engines use the proxy;
 //!   `pull_reports` tells both.
 //! - `setup_warnings` keeps that list true while the operator installs the certificate authority and restarts the engines.
 //! - `user_accounting` counts the bytes of each local user, for `dfnode exec`.
@@ -29,8 +29,8 @@ mod incidents;
 mod intercept;
 mod ops;
 mod proxy;
-mod pull_log;
 mod pull_reports;
+mod pull_stats;
 mod s3;
 mod serve;
 mod setup_warnings;
@@ -46,8 +46,8 @@ pub use dfnode_content::upstream::{ListUnshared, Unshared};
 pub use dfnode_node::outbound::{HostPattern, ParseHostError};
 pub use intercept::ca::{Ca, CaError, is_own_certificate};
 pub use proxy::{Proxy, StartError};
-pub use pull_log::PullRecord;
 pub use pull_reports::{HostPulls, ShowPulls, SurveyPulls, answer_without_proxy};
+pub use pull_stats::PullRecord;
 pub use serve::test_image::{TEST_REGISTRY, test_image_name};
 pub use tools::view::{ShowTools, StoreView, ToolsView};
 pub use tools::{HUB_PATH, HubUrl, MODELSCOPE_PATH, ParseServerError, StoreUrl, Tools};

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
-use crate::pull_log::PullRecord;
+use crate::pull_stats::PullRecord;
 use crate::setup_warnings;
 
 /// Maximum number of hosts and reasons that a reply lists as unshared. The most frequent are kept.

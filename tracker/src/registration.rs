@@ -250,7 +250,7 @@ impl Registration {
             let awaited = self.coordinator.filter(|_| tries != NO_ROOM);
             match awaited.map_or(PeerStatus::Gone, |it| cx.status(it, self.sent)) {
                 PeerStatus::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
-                standing if self.stays(cx, standing) => {
+                status if self.stays(cx, status) => {
                     self.next = cx.detector.next_look(cx.now);
                     return None;
                 }
@@ -282,9 +282,9 @@ impl Registration {
 
     /// Whether to keep waiting for the coordinator. One that has paused is left for another rank, which waits for it in
     /// turn, but not for the source.
-    fn stays(&self, cx: &mut Context<'_>, standing: PeerStatus) -> bool {
-        if standing != PeerStatus::Paused {
-            return standing == PeerStatus::Behind;
+    fn stays(&self, cx: &mut Context<'_>, status: PeerStatus) -> bool {
+        if status != PeerStatus::Paused {
+            return status == PeerStatus::Behind;
         }
         let mut untried = cx.coordinators(&self.task);
         untried.retain(|it| Some(*it) != self.coordinator && !self.unanswered.contains(it));

@@ -17,7 +17,7 @@ pub(crate) use saved_key::NamedKey;
 
 /// How a node belongs to a cluster.
 #[derive(Debug, Clone)]
-pub enum KeySource {
+pub enum Membership {
     /// Nodes with the same key are peers.
     Keyed(ClusterKeys, KeyOrigin),
     /// Any node that can connect is a peer.
@@ -44,8 +44,8 @@ pub fn find(file: Option<PathBuf>, data: Option<&Path>) -> Result<ClusterKeys, E
     Ok(keys)
 }
 
-/// Resolves the membership from `settings`. Returns [`KeySource::Alone`] if no cluster is configured.
-pub fn membership(settings: &Settings) -> Result<KeySource, ExitError> {
+/// Resolves the membership from `settings`. Returns [`Membership::Alone`] if no cluster is configured.
+pub fn membership(settings: &Settings) -> Result<Membership, ExitError> {
     let values = &settings.values;
     if values.open == Some(true) {
         if values.cluster_key.is_some() {
@@ -53,11 +53,11 @@ pub fn membership(settings: &Settings) -> Result<KeySource, ExitError> {
                 "--open is for running without a key, but --cluster-key names one",
             ));
         }
-        return Ok(KeySource::Open);
+        return Ok(Membership::Open);
     }
     match lookup(settings).find().map_err(unusable)? {
-        Some((keys, origin)) => Ok(KeySource::Keyed(keys, origin)),
-        None if values.join.is_empty() && values.join_file.is_none() => Ok(KeySource::Alone),
+        Some((keys, origin)) => Ok(Membership::Keyed(keys, origin)),
+        None if values.join.is_empty() && values.join_file.is_none() => Ok(Membership::Alone),
         None => Err(ExitError::new(
             Exit::Cluster,
             anyhow!(missing_key_message(settings)),
@@ -68,19 +68,19 @@ pub fn membership(settings: &Settings) -> Result<KeySource, ExitError> {
 /// Resolves the membership of a daemon, which creates a key instead of running alone.
 pub(crate) fn membership_of_daemon(
     settings: &Settings,
-    found: KeySource,
-) -> Result<KeySource, ExitError> {
-    if let KeySource::Alone = found {
+    found: Membership,
+) -> Result<Membership, ExitError> {
+    if let Membership::Alone = found {
         let (keys, origin) = lookup(settings).find_or_create().map_err(unusable)?;
-        return Ok(KeySource::Keyed(keys, origin));
+        return Ok(Membership::Keyed(keys, origin));
     }
     Ok(found)
 }
 
 /// Warns if the node's key comes from its data folder, although the system's key file holds another.
-pub fn hidden_system_key(membership: &KeySource, settings: &Settings) -> Option<Warning> {
+pub fn hidden_system_key(membership: &Membership, settings: &Settings) -> Option<Warning> {
     let own = settings.data.join(KEY_FILE);
-    let KeySource::Keyed(keys, KeyOrigin::File(file)) = membership else {
+    let Membership::Keyed(keys, KeyOrigin::File(file)) = membership else {
         return None;
     };
     if *file != own || settings.values.cluster_key.is_some() || settings.flags.is_isolated {
@@ -214,21 +214,21 @@ mod tests {
         let settings = load(&folder, "", &[])
             .map_err(|failure| failure.error)
             .unwrap();
-        assert!(matches!(membership(&settings), Ok(KeySource::Alone)));
+        assert!(matches!(membership(&settings), Ok(Membership::Alone)));
         assert!(!folder.path().join("cluster.key").exists());
         assert!(matches!(
-            membership_of_daemon(&settings, KeySource::Alone),
-            Ok(KeySource::Keyed(..))
+            membership_of_daemon(&settings, Membership::Alone),
+            Ok(Membership::Keyed(..))
         ));
         assert!(folder.path().join("cluster.key").exists());
-        assert!(matches!(membership(&settings), Ok(KeySource::Keyed(..))));
+        assert!(matches!(membership(&settings), Ok(Membership::Keyed(..))));
     }
 
     #[test]
     fn an_open_node_has_no_key() {
         assert!(matches!(
             membership(&loaded("open = true", &["--join", "a"])),
-            Ok(KeySource::Open)
+            Ok(Membership::Open)
         ));
         let both = loaded("", &["--open", "--cluster-key", "/k"]);
         assert_eq!(membership(&both).map(drop).unwrap_err().exit, Exit::Usage);

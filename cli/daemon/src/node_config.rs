@@ -27,7 +27,7 @@ use crate::config::{
     DEFAULT_LISTEN, FOLDER_MODE, SettingOrigin, Settings, absolute, certificates, routes,
 };
 use crate::exit::{Exit, ExitError};
-use crate::key::KeySource;
+use crate::key::Membership;
 use crate::settings::{DurationValue, NodeArgs, StatusAddr};
 use crate::worker_threads;
 
@@ -142,16 +142,16 @@ pub(crate) fn status_tls(values: &NodeArgs) -> Result<Option<StatusTls>, ExitErr
 /// The configuration of a node that `settings` describe.
 pub fn node_config(
     settings: &Settings,
-    membership: KeySource,
+    membership: Membership,
     role: Role,
 ) -> Result<Config, ExitError> {
     let values = &settings.values;
-    let is_alone = matches!(membership, KeySource::Alone);
+    let is_alone = matches!(membership, Membership::Alone);
     let keys = match membership {
-        KeySource::Keyed(keys, _) => keys,
-        KeySource::Open => ClusterKeys::open(),
+        Membership::Keyed(keys, _) => keys,
+        Membership::Open => ClusterKeys::open(),
         // A random key keeps all other nodes out.
-        KeySource::Alone => ClusterKeys::new(Token::generate()),
+        Membership::Alone => ClusterKeys::new(Token::generate()),
     };
     let mut config = Config::new(settings.data.clone(), keys);
     config.role = role;
@@ -292,7 +292,7 @@ pub fn store_config(settings: &Settings) -> Result<StoreConfig, ExitError> {
 
 /// Returns the defaults that can be expressed as settings.
 pub fn defaults(settings: &Settings) -> Result<NodeArgs, ExitError> {
-    let alone = KeySource::Alone;
+    let alone = Membership::Alone;
     let mut unset = settings.clone();
     unset.values = NodeArgs::default();
     let config = node_config(&unset, alone, Role::Daemon)?;
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn an_embedded_node_avoids_the_default_port() {
         let port = |file: &str, role| {
-            let config = node_config(&loaded(file, &[]), KeySource::Alone, role);
+            let config = node_config(&loaded(file, &[]), Membership::Alone, role);
             config
                 .map_err(|failure| failure.error)
                 .unwrap()

@@ -24,7 +24,7 @@ use tracing::{info, warn};
 
 use crate::config::{Flags, SYSTEM_DATA, Settings, absolute, fallback_folders, temporary_folders};
 use crate::exit::{Exit, ExitError};
-use crate::key::{self, KeySource};
+use crate::key::{self, Membership};
 use crate::node_config::{
     apply_live, is_folder_in_use, make_folder, name_owner, node_config, start_options,
 };
@@ -75,7 +75,7 @@ pub struct Daemon {
 struct StateAcrossRestarts {
     process: Process,
     running: Running,
-    membership: KeySource,
+    membership: Membership,
     labels: NodeLabels,
     is_renewed: AtomicBool,
     /// The proxy, between two nodes.
@@ -202,8 +202,8 @@ async fn start_parts(
         }
     };
     let key_file = match membership {
-        KeySource::Keyed(_, KeyOrigin::File(file)) => Some(absolute(file)),
-        KeySource::Keyed(..) | KeySource::Open | KeySource::Alone => None,
+        Membership::Keyed(_, KeyOrigin::File(file)) => Some(absolute(file)),
+        Membership::Keyed(..) | Membership::Open | Membership::Alone => None,
     };
     let of_steering = services.steering.warnings();
     node.handle().hooks().show_warnings(move |who| {
@@ -351,19 +351,19 @@ async fn drain(node: &Handle, proxy: Option<Proxy>, limit: Duration) {
 }
 
 /// Logs where the key and configuration come from, and warns if the cluster is open.
-fn announce(membership: &KeySource, settings: &Settings) {
+fn announce(membership: &Membership, settings: &Settings) {
     match membership {
-        KeySource::Open => warn!(
+        Membership::Open => warn!(
             "RUNNING WITHOUT A KEY (--open): whoever reaches this host on a private address joins the cluster, \
              gets what it shares and can give it wrong files"
         ),
-        KeySource::Keyed(_, KeyOrigin::Created(path)) => info!(
+        Membership::Keyed(_, KeyOrigin::Created(path)) => info!(
             "made a cluster key in {}; copy it to every host that should join",
             absolute(path).display()
         ),
-        KeySource::Keyed(_, KeyOrigin::File(path)) => info!("cluster key from {}", path.display()),
-        KeySource::Keyed(_, KeyOrigin::Variable) => info!("cluster key from DFNODE_CLUSTER_KEY"),
-        KeySource::Alone => {}
+        Membership::Keyed(_, KeyOrigin::File(path)) => info!("cluster key from {}", path.display()),
+        Membership::Keyed(_, KeyOrigin::Variable) => info!("cluster key from DFNODE_CLUSTER_KEY"),
+        Membership::Alone => {}
     }
     if let Some(hidden) = key::hidden_system_key(membership, settings) {
         warn!("{hidden}");

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use dfnode_cluster::problems::platform;
-use dfnode_daemon::key::{KeySource, hidden_system_key, membership};
+use dfnode_daemon::key::{Membership, hidden_system_key, membership};
 use dfnode_node::checkup::{Checkup, Relation};
 use dfnode_node::cluster_key::{KEY_FILE, SYSTEM_KEY_FILE};
 use dfnode_node::trusted_path::writable_key;
@@ -69,9 +69,9 @@ fn own_key(subject: &ExaminedNode) -> Option<Check> {
         ),
         // An unusable key is among the faults of the configuration.
         None => match membership(subject.settings.as_ref()?).ok()? {
-            KeySource::Keyed(..) => Check::ok(TOPIC, "this host has a valid cluster key"),
-            KeySource::Open => Check::note(TOPIC, OPEN),
-            KeySource::Alone => {
+            Membership::Keyed(..) => Check::ok(TOPIC, "this host has a valid cluster key"),
+            Membership::Open => Check::note(TOPIC, OPEN),
+            Membership::Alone => {
                 Check::note(TOPIC, "none found; a node without one starts a new cluster")
             }
         },

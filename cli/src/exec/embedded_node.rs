@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dfnode_base::private_file;
-use dfnode_daemon::key::KeySource;
+use dfnode_daemon::key::Membership;
 use dfnode_daemon::node_config::make_folder;
 use dfnode_node::Node;
 use dfnode_node::control::{Client, SOCKET_NAME};
@@ -51,7 +51,7 @@ impl OwnNode {
     /// Returns when the node is ready for downloads, or with `None` if there is no cluster to join.
     pub(super) async fn start(args: &EmbeddedArgs) -> Result<Option<Self>, ExitError> {
         let mut plan = Box::new(EmbeddedConfig::new(args)?);
-        if matches!(plan.membership, KeySource::Alone) {
+        if matches!(plan.membership, Membership::Alone) {
             return Ok(None);
         }
         plan.settings.data = choose_folder(&plan)?;
@@ -285,7 +285,7 @@ fn choose_folder(plan: &EmbeddedConfig) -> Result<PathBuf, ExitError> {
             .map_or(0, |it| it.ino())
             .to_be_bytes(),
     );
-    if let KeySource::Keyed(keys, _) = &plan.membership {
+    if let Membership::Keyed(keys, _) = &plan.membership {
         job.extend(keys.current().derive("dfnode 1 exec folder"));
     }
     let host = blake3::hash(rustix::system::uname().nodename().to_bytes());

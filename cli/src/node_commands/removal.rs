@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 use dfnode_cluster::commands::member_commands::ListHosts;
 use dfnode_cluster::commands::removal::{FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveTarget};
-use dfnode_cluster::commands::removal_report::{HostRemoval, folder_hint, lines};
+use dfnode_cluster::commands::removal_fanout::{HostRemoval, folder_hint, lines};
 use dfnode_content::Target;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_node::ops::{ClusterRemoval, HostReply, OpErrorKind, RemoveEverywhere, Removed};

@@ -32,7 +32,7 @@ pub use self::hub_choice::HubChoice;
 use self::hub_choice::{HubMemory, hidden_file};
 pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
 pub use self::retries::{RETRY_PAUSES, with_retries};
-use self::retries::{RetryPolicy, ask_or_recall};
+use self::retries::{RetryingCaller, ask_or_recall};
 use self::routing::at_endpoint_of;
 use crate::cached_allowlist::Confinement;
 use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
@@ -159,7 +159,7 @@ impl Sources {
         mut request: Fetch,
         sender: &DownloadSender,
     ) -> Result<Fetch, GetError> {
-        let waiter = RetryPolicy::Download(sender.wait_reason(), request.url.clone());
+        let waiter = RetryingCaller::Download(sender.wait_reason(), request.url.clone());
         self.direct(settings, uid, &mut request, &waiter).await?;
         let Some(place) = HubPath::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
@@ -275,7 +275,7 @@ impl Sources {
         mut request: Fetch,
         cursor: Option<&str>,
     ) -> Result<Page, GetError> {
-        let waiter = RetryPolicy::Within(request.timeout.unwrap_or(Duration::MAX));
+        let waiter = RetryingCaller::Within(request.timeout.unwrap_or(Duration::MAX));
         let named = self.direct(settings, uid, &mut request, &waiter).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
         let page = waiter
@@ -307,7 +307,7 @@ impl Sources {
     ) -> Result<Inspection, GetError> {
         let settings = &settings;
         let ask = |mut request: Fetch| async move {
-            let waiter = RetryPolicy::Within(Duration::ZERO);
+            let waiter = RetryingCaller::Within(Duration::ZERO);
             self.direct(settings, uid, &mut request, &waiter).await?;
             let read = request.for_source(Extent::Probe, Vec::new());
             Ok(self.source.inspect(&read).await?)
@@ -336,7 +336,7 @@ impl Sources {
         mut request: Fetch,
         filters: &FileFilters,
     ) -> Option<(Page, StaleResolution)> {
-        let waiter = RetryPolicy::Within(Duration::ZERO);
+        let waiter = RetryingCaller::Within(Duration::ZERO);
         let named = self
             .direct(&settings, uid, &mut request, &waiter)
             .await
@@ -365,7 +365,7 @@ impl Sources {
                 &settings,
                 uid,
                 &mut request,
-                &RetryPolicy::Within(Duration::ZERO),
+                &RetryingCaller::Within(Duration::ZERO),
             )
             .await;
         self.source

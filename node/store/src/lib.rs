@@ -52,7 +52,7 @@ use tokio::sync::mpsc;
 
 pub use self::blocks::progress::{Progress, WriteFailure};
 #[doc(hidden)]
-pub use self::blocks::write_deferral::ClientWriteGuard;
+pub use self::blocks::room_for_clients::ClientWriteGuard;
 use self::catalog::Catalog;
 #[doc(hidden)]
 pub use self::catalog::ProtectedFrom;

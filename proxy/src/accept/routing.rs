@@ -26,7 +26,7 @@ use crate::serve::{
 };
 use crate::tools::packages;
 use crate::user_accounting::Account;
-use crate::{error_response, hub, pull_log, s3};
+use crate::{error_response, hub, pull_stats, s3};
 
 /// The beginning of the headers that hosts and snapshotters address to Dragonfly's proxy.
 const DRAGONFLY: &str = "x-dragonfly-";
@@ -64,7 +64,7 @@ async fn serve_allowed(
     let has_fallback = request.extensions().get::<HasFallback>().is_some();
     let depends_on_proxy = !has_fallback && (is_token || path.contains("/v2/"));
     let pull = depends_on_proxy.then(|| shared.drain.pulls.guard());
-    let client = pull_log::client_of_blob(&request);
+    let client = pull_stats::client_of_blob(&request);
     let is_pull = is_token || reads_image(&request);
     let marks = request.extensions();
     let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();

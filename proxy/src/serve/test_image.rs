@@ -14,7 +14,7 @@ use serde_json::json;
 use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::{Authority, Origin};
-use crate::pull_log::TEST_NAMESPACE as NAMESPACE;
+use crate::pull_stats::TEST_NAMESPACE as NAMESPACE;
 use crate::serve::shared_image;
 
 /// The registry that only the proxy serves. Names under `.invalid` never resolve.

@@ -13,12 +13,12 @@
 mod callers;
 mod host_checks;
 mod link_queues;
-mod machines;
 mod mesh;
 mod network;
 mod plan;
 mod processor;
 mod source;
+mod state_machines;
 mod streams;
 mod transfers;
 mod zones;
@@ -33,7 +33,6 @@ use dfnode_tracker::{Config, LocalTracker, MemberChange, Rng, TaskId, best_coord
 use self::callers::{Caller, File};
 use self::host_checks::Check;
 use self::link_queues::{Port, SlowPeriod};
-use self::machines::Input;
 use self::mesh::{Dial, Link};
 use self::network::Frame;
 use self::plan::WorkReport;
@@ -42,6 +41,7 @@ pub use self::plan::{
 };
 use self::processor::Processor;
 use self::source::{Read, ReadKey};
+use self::state_machines::Input;
 use self::streams::{Ack, Stream};
 use self::transfers::UploadKey;
 use self::zones::Trunk;

@@ -5,7 +5,6 @@ mod invariants;
 mod lanes;
 mod limits;
 mod log;
-mod machines;
 mod network;
 mod partition;
 mod progress;
@@ -13,6 +12,7 @@ mod results;
 mod sampling;
 mod setup;
 mod source;
+mod state_machines;
 mod transfers;
 mod zones;
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::{fs, thread};
 
 use dfnode_daemon::config::{Flags, Settings};
-use dfnode_daemon::key::KeySource;
+use dfnode_daemon::key::Membership;
 use dfnode_daemon::node_config::{node_config, proxy_config, start_options};
 use dfnode_daemon::settings::keys;
 use dfnode_node::get::Role;
@@ -140,7 +140,7 @@ fn expect_changes(names: &str, proof: &Proof, value: &str, has_daemon: bool) {
         if matches!(proof, OnlyProxy(_)) {
             return format!("{:?}", proxy_config(&settings).unwrap());
         }
-        let config = node_config(&settings, KeySource::Open, role).unwrap();
+        let config = node_config(&settings, Membership::Open, role).unwrap();
         let tls = start_options(&settings, role).unwrap().standard_tls;
         let live = settings.values.live(&config);
         format!("{config:?} {tls} {live:?}")

@@ -4,7 +4,7 @@
 //! goes on with larger parts for as long as the source is clearly faster than all its other traffic. The peers keep
 //! sending meanwhile, so a lost or failed race of this kind delays nobody.
 //!
-//! This module has the message, and what a host knows about its link. `task/races.rs` runs a race, and
+//! This module has the message, and what a host knows about its link. `task/source_race.rs` runs a race, and
 //! `coordinator/race_admission.rs` lets one host at a time begin one. A race against other zones needs no turn, and its result lasts:
 //! see [`routes`](crate::back_to_source::zone_routes).
 //!

@@ -234,7 +234,7 @@ impl FailureDetector {
         (expected * 2).clamp(ANSWER_TIME, MAX_PING_PERIOD)
     }
 
-    /// When a task that keeps waiting should ask for the standing again.
+    /// When a task that keeps waiting should ask for the status again.
     pub(crate) fn next_look(&self, now: Now) -> Now {
         now + self.multiplier(now).timeout(LOOK_PERIOD).min(CHECK_TIME)
     }

@@ -165,12 +165,12 @@ impl Task {
         let Some((sent, coordinator)) = overdue.zip(self.registration.coordinator()) else {
             return self.report(cx, lease, None);
         };
-        let standing = cx.status(coordinator, sent);
-        if standing == PeerStatus::Behind {
+        let status = cx.status(coordinator, sent);
+        if status == PeerStatus::Behind {
             return;
         }
         (read.unanswered, read.meta_reported) = (None, false);
-        if standing == PeerStatus::CaughtUp {
+        if status == PeerStatus::CaughtUp {
             self.report(cx, lease, None);
         } else if !self.registration.is_asking() {
             self.registration.coordinator_is_silent(cx.now);

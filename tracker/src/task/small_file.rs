@@ -151,13 +151,13 @@ impl Task {
             return;
         };
         let (now, holder) = (cx.now, request.holder);
-        let standing = if cx.detector.is_heard_since(&holder, request.confirmed) {
+        let status = if cx.detector.is_heard_since(&holder, request.confirmed) {
             PeerStatus::CaughtUp
         } else {
             cx.status(holder, request.confirmed)
         };
         request.due = cx.detector.next_look(now);
-        if standing == PeerStatus::CaughtUp {
+        if status == PeerStatus::CaughtUp {
             // The file takes at least this long, which shows an overload before any file has come.
             cx.detector.note_file(now, holder, now - request.began);
             request.confirmed = now;
@@ -174,9 +174,9 @@ impl Task {
             cx.outliers.note_failure(now, holder, request.began);
         }
         // A supplier's uploads fill its queue, so a late host check alone is not worth a session.
-        let has_paused = standing == PeerStatus::Paused
+        let has_paused = status == PeerStatus::Paused
             && now - request.confirmed >= cx.multiplier().timeout(PAUSED_AFTER);
-        let is_silent = has_paused || standing == PeerStatus::Gone;
+        let is_silent = has_paused || status == PeerStatus::Gone;
         if is_late || is_silent || !may_support(cx, &holder) || !self.session.wants {
             cx.small_files.send(holder, FileMessage::Cancel(self.id));
             self.end_file_request(cx, &holder);

@@ -4,7 +4,7 @@ use dfnode_node::Handle;
 use dfnode_node::cluster_key::{ClusterKeys, KeyLookup, KeyOrigin};
 use tracing::{info, warn};
 
-use super::{KeySource, lookup_of};
+use super::{Membership, lookup_of};
 use crate::config::{Settings, read_file};
 
 /// A key that a plain `dfnode run` would not find.
@@ -17,8 +17,8 @@ pub(crate) struct NamedKey {
 
 impl NamedKey {
     /// Returns the key to remember, if any. A key from the variable is never written to disk.
-    pub(crate) fn of(membership: &KeySource, settings: &Settings) -> Option<Self> {
-        let KeySource::Keyed(keys, KeyOrigin::File(_)) = membership else {
+    pub(crate) fn of(membership: &Membership, settings: &Settings) -> Option<Self> {
+        let Membership::Keyed(keys, KeyOrigin::File(_)) = membership else {
             return None;
         };
         let named = settings.values.cluster_key.as_ref()?;

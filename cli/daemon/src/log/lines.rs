@@ -15,7 +15,7 @@ pub(super) struct Output {
 }
 
 /// Writes one event to standard error.
-pub(super) struct Line {
+pub(super) struct EventWriter {
     /// Its priority for the journal, as in syslog.
     priority: Option<u8>,
 }
@@ -29,7 +29,7 @@ impl Output {
         Self { is_journal }
     }
 
-    fn line(self, level: Level) -> Line {
+    fn line(self, level: Level) -> EventWriter {
         let priority = match level {
             Level::ERROR => 3,
             Level::WARN => 4,
@@ -37,18 +37,18 @@ impl Output {
             _ => 7,
         };
         let priority = self.is_journal.then_some(priority);
-        Line { priority }
+        EventWriter { priority }
     }
 }
 
 impl MakeWriter<'_> for Output {
-    type Writer = Line;
+    type Writer = EventWriter;
 
-    fn make_writer(&self) -> Line {
+    fn make_writer(&self) -> EventWriter {
         self.line(Level::INFO)
     }
 
-    fn make_writer_for(&self, about: &Metadata<'_>) -> Line {
+    fn make_writer_for(&self, about: &Metadata<'_>) -> EventWriter {
         self.line(*about.level())
     }
 }
@@ -77,7 +77,7 @@ where
     }
 }
 
-impl Write for Line {
+impl Write for EventWriter {
     /// Gets a whole event.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         match self.priority {

@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 use crate::config::{DEFAULT_PATH, Flags, Settings, overlay, table_of};
 use crate::config_check::faults_without_key;
 use crate::exit::ExitError;
-use crate::key::{self, KeySource};
+use crate::key::{self, Membership};
 use crate::log;
 use crate::node_config::{apply_live, node_config};
 use crate::services::{Services, ServicesConfig};
@@ -68,9 +68,9 @@ impl Changes {
 }
 
 impl Running {
-    pub(crate) fn new(settings: Settings, membership: &KeySource) -> Self {
+    pub(crate) fn new(settings: Settings, membership: &Membership) -> Self {
         let mut files = Vec::from_iter(settings.values.cacert.clone().map(|path| ("cacert", path)));
-        if let KeySource::Keyed(_, KeyOrigin::File(path) | KeyOrigin::Created(path)) = membership {
+        if let Membership::Keyed(_, KeyOrigin::File(path) | KeyOrigin::Created(path)) = membership {
             files.push(("cluster-key", path.clone()));
         }
         let files = files
@@ -161,7 +161,7 @@ impl Running {
         services: &Services,
     ) -> Result<(), ExitError> {
         let live = self.over_cluster(own);
-        let of_node = node_config(&live, KeySource::Alone, Role::Daemon)?;
+        let of_node = node_config(&live, Membership::Alone, Role::Daemon)?;
         let of_services = ServicesConfig::of(&live, &self.roots)?;
         log::set_level(live.values.log_level.as_deref())?;
         // Nothing fails from here on.
@@ -262,7 +262,7 @@ mod tests {
     /// Starts with the first file and `flags`, and reloads each further one. Returns the results and the last values.
     fn reloads(flags: &[&str], files: &[&str]) -> (Vec<String>, NodeArgs) {
         let folder = TempDir::new().unwrap();
-        let mut running = Running::new(load(&folder, files[0], flags).unwrap(), &KeySource::Alone);
+        let mut running = Running::new(load(&folder, files[0], flags).unwrap(), &Membership::Alone);
         let mut results = Vec::new();
         for &text in &files[1..] {
             fs::write(folder.path().join("dfnode.toml"), text).unwrap();
@@ -339,7 +339,7 @@ mod tests {
         let folder = TempDir::new().unwrap();
         let (path, key) = (folder.path().join("key"), Token::generate());
         fs::write(&path, key.to_string()).unwrap();
-        let membership = KeySource::Keyed(ClusterKeys::new(key), KeyOrigin::File(path.clone()));
+        let membership = Membership::Keyed(ClusterKeys::new(key), KeyOrigin::File(path.clone()));
         let running = Running::new(load(&folder, "", &[]).unwrap(), &membership);
         assert!(running.read().unwrap().1.needs_restart.is_empty());
         fs::write(&path, Token::generate().to_string()).unwrap();
@@ -350,7 +350,7 @@ mod tests {
     fn a_file_that_is_no_file_is_refused() {
         let mut settings = loaded("", &[]);
         settings.file = Some("/dev/null".into());
-        let running = Running::new(settings, &KeySource::Alone);
+        let running = Running::new(settings, &Membership::Alone);
         let why = running.read().unwrap_err().error.to_string();
         assert!(why.contains("not a regular file"), "{why}");
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dfnode_content::catalogue::notes::Notes;
 use dfnode_daemon::cloned_identity;
-use dfnode_daemon::key::{self, KeySource};
+use dfnode_daemon::key::{self, Membership};
 use dfnode_daemon::node_config::{
     apply_live, is_folder_in_use, is_folder_unusable, make_folder, node_config, parent_config,
     start_options, start_proxy_at,
@@ -98,7 +98,7 @@ impl From<ExitError> for EmbeddedError {
 #[derive(Debug, Clone)]
 pub(crate) struct EmbeddedConfig {
     pub(crate) settings: Settings,
-    pub(crate) membership: KeySource,
+    pub(crate) membership: Membership,
     /// Why the node runs outside the configured cluster.
     excluded: Option<String>,
     /// The parent cluster, or why the node does without it.
@@ -116,17 +116,17 @@ impl EmbeddedConfig {
                 settings.values.join.clear();
                 settings.values.join_file = None;
                 let why = format!("downloading without peers: {:#}", failure.error);
-                (KeySource::Alone, Some(why))
+                (Membership::Alone, Some(why))
             }
-            Ok(KeySource::Alone) if rendezvous::first_slurm_host().is_some() => {
-                (KeySource::Alone, Some(ALONE_IN_STEP.to_owned()))
+            Ok(Membership::Alone) if rendezvous::first_slurm_host().is_some() => {
+                (Membership::Alone, Some(ALONE_IN_STEP.to_owned()))
             }
             found => (found?, None),
         };
         let values = &mut settings.values;
         if values.join.is_empty()
             && values.join_file.is_none()
-            && !matches!(membership, KeySource::Alone)
+            && !matches!(membership, Membership::Alone)
         {
             values.join.extend(rendezvous::first_slurm_host());
         }
@@ -148,7 +148,7 @@ impl EmbeddedConfig {
 
     /// Whether this is a Kubernetes pod with no cluster of its own, whose user probably counts on the host's node.
     fn is_alone_in_pod(&self) -> bool {
-        matches!(self.membership, KeySource::Alone)
+        matches!(self.membership, Membership::Alone)
             && std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()
     }
 

@@ -3,7 +3,7 @@
 mod caller_source;
 mod node_state;
 mod packing;
-mod requester;
+mod purpose;
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -19,7 +19,7 @@ use url::{Position, Url};
 
 use self::caller_source::SuppliedSource;
 use self::packing::Packing;
-use self::requester::{DraftOffer, ProxyClient};
+use self::purpose::{DraftOffer, ProxyClient};
 use super::{Claim, GetRequest, SourcePolicy};
 use crate::access::task_of;
 

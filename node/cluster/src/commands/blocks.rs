@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::block_scope::Scope;
 use super::member_commands;
 use super::removal::with_owner;
-use super::removal_report::{self, HostRemoval, ObeyEntry};
+use super::removal_fanout::{self, HostRemoval, ObeyEntry};
 use crate::command_author::Actor;
 use crate::entries::block::{self, Block, MAX_ALSO, blocks, check_name, key_of};
 use crate::entries::job::bytes_of;
@@ -190,11 +190,11 @@ pub(super) async fn make(
     let hint = scope
         .target
         .as_ref()
-        .and_then(|it| removal_report::folder_hint(it, &report));
+        .and_then(|it| removal_fanout::folder_hint(it, &report));
     Ok(BlockChange {
         written: Written::of(&record, &[entry]),
         notes: [
-            removal_report::lines(&report),
+            removal_fanout::lines(&report),
             Vec::from_iter(hint),
             Vec::from_iter(volume_hint(&report)),
             removed_images(&record, &images),

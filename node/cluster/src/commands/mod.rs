@@ -8,7 +8,7 @@ pub mod desired_state;
 mod handlers;
 pub mod member_commands;
 pub mod removal;
-pub mod removal_report;
+pub mod removal_fanout;
 mod setting_rollout;
 pub mod settings;
 pub mod view;
@@ -34,7 +34,7 @@ use self::desired_state::{Applied, Apply, StartWishedPin};
 pub use self::handlers::WithKey;
 use self::member_commands::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
 use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
-use self::removal_report::ObeyEntry;
+use self::removal_fanout::ObeyEntry;
 use self::setting_rollout::{HostEffect, ObeySetting};
 use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, UnsetSetting};
 use self::view::{
@@ -109,7 +109,7 @@ dfnode_node::operations! {
     handlers::without_key {
         "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
         "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
-        "obey-entry":   ObeyEntry       => Outcome,             Member, removal_report::obey;
+        "obey-entry":   ObeyEntry       => Outcome,             Member, removal_fanout::obey;
         "obey-setting": ObeySetting     => HostEffect,          Member, setting_rollout::obey;
         "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => PullReply,                Member, sync::page;

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::member_commands;
-use super::removal_report::{self, HostRemoval, ObeyEntry};
+use super::removal_fanout::{self, HostRemoval, ObeyEntry};
 use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::bytes_of;
@@ -175,7 +175,7 @@ pub(crate) async fn remove(
     let host = |it: HostReply<Outcome>| json!({"peer": it.peer, "addr": it.addr, "reply": it.reply.map(|it| it.removed)});
     let hosts: Vec<_> = replies.into_iter().map(host).collect();
     Ok(
-        json!({"outcome": outcome, "hosts": hosts, "notes": removal_report::lines(&report), "report": report}),
+        json!({"outcome": outcome, "hosts": hosts, "notes": removal_fanout::lines(&report), "report": report}),
     )
 }
 
@@ -208,7 +208,7 @@ async fn remove_task(
         FOLLOWS_ANNOUNCEMENT,
     );
     Ok(
-        json!({"outcome": removal.outcome, "hosts": removal.hosts, "notes": removal_report::lines(&report), "report": report}),
+        json!({"outcome": removal.outcome, "hosts": removal.hosts, "notes": removal_fanout::lines(&report), "report": report}),
     )
 }
 
@@ -230,7 +230,7 @@ pub(crate) async fn obey(
     who: Principal,
     ObeyRemoval(entry): ObeyRemoval,
 ) -> Result<Removed, OpError> {
-    Ok(removal_report::obey(record, who, ObeyEntry(entry))
+    Ok(removal_fanout::obey(record, who, ObeyEntry(entry))
         .await?
         .removed)
 }

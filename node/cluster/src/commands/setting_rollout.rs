@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use super::removal_report::take;
+use super::removal_fanout::take;
 use crate::entries::setting::{in_effect, parts_of, place};
 use crate::members::roster::Host;
 use crate::record::RecordStore;

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::name_matching::{NameMatch, NameQuery, named};
+use super::name_matching::{JobSelector, NameMatch, named};
 use super::status::survey;
 use super::status::view::JobView;
 use super::{Jobs, retention};
@@ -106,7 +106,7 @@ async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -
     let Ok(target) = text.parse::<Target>() else {
         return Vec::new();
     };
-    let wanted = NameQuery::new(jobs, target).await;
+    let wanted = JobSelector::new(jobs, target).await;
     let found = wanted.closest(jobs, NameMatch::SameVersion, takes);
     // The question for a model's owner has no allowlist, so a request over HTTP must not cause it.
     let may_ask = found.is_empty() && !actor.is_remote();
@@ -114,7 +114,7 @@ async fn find(jobs: &Jobs, actor: &Actor, text: &str, takes: fn(&Job) -> bool) -
         return found;
     };
     let target = Target::of_url(&jobs.cx.node.hooks().with_owner(url).await, false);
-    let wanted = NameQuery::new(jobs, target).await;
+    let wanted = JobSelector::new(jobs, target).await;
     wanted.closest(jobs, NameMatch::SameVersion, takes)
 }
 
@@ -123,7 +123,7 @@ async fn nothing_matches(jobs: &Jobs, text: &str, kind: &str) -> Error {
     let is_open = |job: &Job| job.is_active() || job.spec.is_pin;
     let mut near = Vec::new();
     if let Ok(target) = text.parse() {
-        let wanted = NameQuery::new(jobs, target).await;
+        let wanted = JobSelector::new(jobs, target).await;
         near = wanted.closest(jobs, NameMatch::Near, is_open);
     }
     near.extend(named(jobs, text).await);

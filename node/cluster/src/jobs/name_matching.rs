@@ -28,7 +28,7 @@ pub(super) enum NameMatch {
 }
 
 /// A name that a command was given.
-pub(super) struct NameQuery {
+pub(super) struct JobSelector {
     pub(super) target: Target,
     variant: ContentVariant,
 }
@@ -127,7 +127,7 @@ pub(crate) fn without_version(name: &str) -> String {
     name.trim_end_matches('/').to_owned()
 }
 
-impl NameQuery {
+impl JobSelector {
     pub(super) async fn new(jobs: &Jobs, target: Target) -> Self {
         let mut request = None;
         if let Some(url) = target.url() {
@@ -249,7 +249,7 @@ pub(super) async fn named(jobs: &Jobs, text: &str) -> Vec<Arc<Job>> {
     let Ok(target) = text.parse() else {
         return Vec::new();
     };
-    let wanted = NameQuery::new(jobs, target).await;
+    let wanted = JobSelector::new(jobs, target).await;
     wanted.closest(jobs, NameMatch::AsTyped, |_| true)
 }
 
@@ -356,7 +356,10 @@ mod tests {
                 let target: Target = format!("{name}{query}").parse().unwrap();
                 let request = target.url().cloned().map(Fetch::new);
                 let variant = variant::of(&target, request.as_ref());
-                assert_eq!(NameQuery { target, variant }.relation(&job), Some(expected));
+                assert_eq!(
+                    JobSelector { target, variant }.relation(&job),
+                    Some(expected)
+                );
             }
         }
     }

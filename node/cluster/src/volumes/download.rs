@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::capacity::ROOM_ADVICE;
-use super::layout::PinnedVersion;
+use super::layout::HeldVersion;
 use crate::concurrency::InFlight;
 use crate::error::{Error, printable};
 use crate::fetch_and_hold::{self, FetchEvent};
@@ -60,7 +60,7 @@ pub(super) async fn all(
     node: &Handle,
     wanted: &[VolumeFile],
     progress: &Progress,
-) -> Result<Vec<PinnedVersion>, Error> {
+) -> Result<Vec<HeldVersion>, Error> {
     *progress.0.lock() = Counts {
         files: wanted.iter().map(|(_, length)| (0, *length)).collect(),
         ..Counts::default()
@@ -95,7 +95,7 @@ async fn one(
     (request, length): &VolumeFile,
     progress: &Progress,
     index: usize,
-) -> Result<PinnedVersion, GetError> {
+) -> Result<HeldVersion, GetError> {
     let watch = |step: FetchEvent<'_>| match step {
         FetchEvent::Requested(waits) => drop(progress.0.lock().running.insert(index, waits)),
         FetchEvent::Started(_) => {}
@@ -119,7 +119,7 @@ async fn one(
         return Err(GetError::Changed);
     }
     counts.done += 1;
-    Ok(PinnedVersion {
+    Ok(HeldVersion {
         task: fetched.task,
         version: fetched.version,
         inode: fetched.inode,

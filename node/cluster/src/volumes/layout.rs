@@ -21,7 +21,7 @@ const FOLDER_MODE: u32 = 0o755;
 const PROGRAM_MODE: u32 = 0o755;
 
 /// A version that a pod may read, and that the cache does not evict meanwhile.
-pub(super) struct PinnedVersion {
+pub(super) struct HeldVersion {
     pub(super) task: TaskId,
     pub(super) version: VersionId,
     /// The file that was verified for this pod. An older tree may have the same version in one that the cache has given up.
@@ -32,7 +32,7 @@ pub(super) struct PinnedVersion {
 
 /// The content of a volume.
 pub(super) struct Layout {
-    pub(super) files: Vec<PinnedVersion>,
+    pub(super) files: Vec<HeldVersion>,
     pub(super) items: BTreeMap<PathBuf, Item>,
 }
 

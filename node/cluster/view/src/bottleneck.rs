@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::content::Kind;
 use crate::downloads::{Download, State, Wait};
-use crate::text::{counted, size};
+use crate::sanitized_text::{counted, size};
 
 /// The endings of weights and of the shards of data sets. They tell such a file while its length is unknown.
 const WEIGHTS: [&str; 10] = [

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::content::Kind;
-use crate::text::{Text, add};
+use crate::sanitized_text::{Text, add};
 use crate::traffic::{Origins, earliest};
 
 /// The limit on the rows of a list.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{Text, add};
+use crate::sanitized_text::{Text, add};
 use crate::traffic::Rates;
 
 /// One cache, or the sum of several.

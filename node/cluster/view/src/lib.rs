@@ -17,10 +17,10 @@ pub mod hosts;
 pub mod problems;
 pub mod query_tree;
 pub mod replies;
+mod sanitized_text;
 mod summary;
-mod text;
 pub mod traffic;
 
 pub use bottleneck::sort_for_why;
+pub use sanitized_text::{Names, Text, counted, size};
 pub use summary::{MAX_OVERVIEW_BYTES, OVERVIEW_DOWNLOADS, Question, Summary};
-pub use text::{Names, Text, counted, size};

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{Names, Text, add, merge_rows};
+use crate::sanitized_text::{Names, Text, add, merge_rows};
 use crate::traffic::earliest;
 
 /// The limit on the problems of a summary.

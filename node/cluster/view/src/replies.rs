@@ -7,7 +7,7 @@ use crate::content::{Hidden, Item};
 use crate::downloads::{Download, Run, State};
 use crate::hosts::{Cache, Host, HostCounts};
 use crate::problems::{Problem, Severity};
-use crate::text::Text;
+use crate::sanitized_text::Text;
 use crate::traffic::{Rates, Savings, Traffic};
 
 /// How a reply came about.

@@ -21,7 +21,7 @@ use crate::downloads::{self, Download, MAX_RUNS, Spread, State};
 use crate::far_apart::{Distances, MAX_REPORTS};
 use crate::hosts::{Cache, Host, Load};
 use crate::problems::{self, Finding, MAX_PROBLEMS};
-use crate::text::{Names, Text, add, merge_rows};
+use crate::sanitized_text::{Names, Text, add, merge_rows};
 use crate::traffic::{Rates, Savings, Span, Traffic};
 
 /// The limit on one reply for the overview. The asking node gets at most [`FAN_OUT`](crate::tree::FAN_OUT) of them.

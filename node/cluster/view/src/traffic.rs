@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::add;
+use crate::sanitized_text::add;
 
 const WEEK_DAYS: u64 = 7;
 

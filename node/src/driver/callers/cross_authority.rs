@@ -11,7 +11,7 @@ use dfnode_source::Redacted;
 use dfnode_tracker::{TaskId, WaitReason};
 use tracing::info;
 
-use super::cross_authority_monitor::{DownloadProgress, GuestMonitor};
+use super::slow_authority_check::{DownloadProgress, GuestMonitor};
 use super::{Callers, WaitingCaller};
 use crate::driver::context::StateMachines;
 use crate::driver::reads::SourceReads;

@@ -1,6 +1,6 @@
 //! The one way in which a caller gets bytes that do not go into the cache: in order, at its pace, and hashed on the way.
 //!
-//! `direct` supplies a stream from the source, `from_peers` from peers, and `referenced` from a sharer's file.
+//! `direct` supplies a stream from the source, `from_peers` from peers, and `sharer_file` from a sharer's file.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;

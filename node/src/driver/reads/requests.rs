@@ -34,7 +34,7 @@ pub(in crate::driver) enum Report {
     },
     /// The source has given a read the version that it asked about. `Unchanged` follows.
     Validated { key: ReadKey, is_public: bool },
-    /// An authorization request has got content. Its `Answer` follows.
+    /// An authorization request has got content. Its `AuthorizationAnswer` follows.
     Given {
         caller: CallerId,
         content: ContentResponse,

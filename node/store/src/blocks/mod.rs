@@ -8,5 +8,5 @@ pub(crate) mod put;
 pub(crate) mod read;
 pub(crate) mod read_all;
 pub(crate) mod read_range;
-pub(crate) mod write_deferral;
+pub(crate) mod room_for_clients;
 pub(crate) mod writer;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::upstream::Upstream;
 use super::{FailoverBody, INITIAL_FAILOVER_BYTES, Validator};
-use crate::pull_log::is_from_engine;
+use crate::pull_stats::is_from_engine;
 use crate::s3::is_signed;
 
 /// How often a response asks again after a refusal.

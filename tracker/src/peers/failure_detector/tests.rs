@@ -13,7 +13,7 @@ fn look(detector: &mut FailureDetector, now: u64, asked: u64) -> PeerStatus {
 /// Waits for a peer that is silent since `since`, looking first at `from`. Returns when it is gone.
 fn gone(detector: &mut FailureDetector, since: u64, from: u64, is_host_up: bool) -> Option<u64> {
     (from..60_000).step_by(50).find(|now| {
-        let standing = look(detector, *now, since);
+        let status = look(detector, *now, since);
         if let Some(peer) = detector.poll_check() {
             detector.note_host(
                 &peer,
@@ -24,7 +24,7 @@ fn gone(detector: &mut FailureDetector, since: u64, from: u64, is_host_up: bool)
                 },
             );
         }
-        standing == PeerStatus::Gone
+        status == PeerStatus::Gone
     })
 }
 
@@ -62,9 +62,9 @@ fn a_peer_that_is_heard_is_awaited_with_few_pings() {
     let (mut detector, mut pings) = (FailureDetector::default(), 0);
     let end = (100..60_000).step_by(5).find(|now| {
         detector.heard(at(*now), &PEER);
-        let standing = look(&mut detector, *now, 0);
+        let status = look(&mut detector, *now, 0);
         pings += detector.poll_ping(at(*now)).iter().count();
-        standing != PeerStatus::Behind
+        status != PeerStatus::Behind
     });
     assert_eq!(end, Some(10_100));
     assert!((5..15).contains(&pings), "{pings}");
@@ -79,10 +79,10 @@ fn an_answered_ping_settles_only_earlier_requests() {
     assert_eq!(look(&mut detector, 300, 0), PeerStatus::Behind, "not asked");
     detector.heard(at(500), &PEER);
     detector.handle_noted(at(500), &PEER, request);
-    let standings =
+    let statuss =
         [(550, 0), (750, 0), (750, 150)].map(|(now, asked)| look(&mut detector, now, asked));
     assert_eq!(
-        standings,
+        statuss,
         [PeerStatus::Behind, PeerStatus::CaughtUp, PeerStatus::Behind]
     );
 }
@@ -160,25 +160,25 @@ fn a_starved_host_waits_longer_except_for_a_killed_peer() {
 #[test]
 fn a_full_queue_is_not_taken_for_a_death() {
     let mut detector = FailureDetector::default();
-    let standings = [100, 350, 600, 850, 1100].map(|now| {
+    let statuss = [100, 350, 600, 850, 1100].map(|now| {
         detector.note_host(&PEER, HostCheckResult::Silent);
         look(&mut detector, now, 0)
     });
-    assert_eq!(standings[1..4], [PeerStatus::Paused; 3]);
-    assert_eq!(standings[4], PeerStatus::Gone);
+    assert_eq!(statuss[1..4], [PeerStatus::Paused; 3]);
+    assert_eq!(statuss[4], PeerStatus::Gone);
 }
 
 #[test]
 fn several_late_checks_mean_a_full_queue() {
     let (mut detector, other) = (FailureDetector::default(), PeerId::from_bytes([2; 32]));
-    let standings = [100, 350, 600, 850, 1100].map(|now| {
+    let statuss = [100, 350, 600, 850, 1100].map(|now| {
         detector.status(at(now), &mut Rng::new(0), other, at(0), at(0));
         detector.note_host(&other, HostCheckResult::Silent);
         detector.note_host(&PEER, HostCheckResult::Silent);
         look(&mut detector, now, 0)
     });
-    assert_eq!(standings[..4], [PeerStatus::Behind; 4]);
-    assert_eq!(standings[4], PeerStatus::Gone);
+    assert_eq!(statuss[..4], [PeerStatus::Behind; 4]);
+    assert_eq!(statuss[4], PeerStatus::Gone);
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! What this host keeps for pins and shares.
 //!
-//! - `rule` says when a hold ends, `room` what fits, and `plan` applies both to all jobs. These three are pure.
+//! - `release_rule` says when a hold ends, `capacity` what fits, and `plan` applies both to all jobs. These are pure.
 //! - `reconcile` carries out the plan, and `holds` writes it to the store. No other code takes or ends a job's hold.
-//! - `receipt` is what a hold remembers of its job, and `evidence` asks the members.
-//! - `requests` lets commands check for room, and wait for a hold.
+//! - `hold_metadata` is what a hold remembers of its job, and `evidence_query` asks the members.
+//! - `command_support` lets commands check for room, and wait for a hold.
 //!
 //! Once a pin or share is listed, each of its hosts saves the record, and then takes the hold `job-ID`. Until then, and
 //! for a preheat, the files are protected only in memory. The sharer's host secures the files under a preliminary hold

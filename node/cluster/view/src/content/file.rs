@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::item::Kind;
 use super::version::Version;
-use crate::text::Text;
+use crate::sanitized_text::Text;
 
 /// A file in one host's cache, or a layer that an image lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]

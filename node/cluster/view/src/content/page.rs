@@ -10,7 +10,7 @@ use super::item::{Item, Kind, alias_of, merge_items};
 use super::query::Query;
 use super::row::{Aliased, FEW_FILES, Row, add_rows, by_name};
 use super::version::{Version, bound, settle};
-use crate::text::{Text, add, merge_rows};
+use crate::sanitized_text::{Text, add, merge_rows};
 
 /// The limit on the rows of a page.
 pub const MAX_ROWS: usize = 200;

@@ -6,7 +6,7 @@ use super::file::File;
 use super::item::Kind;
 use super::page::MAX_ROWS;
 use super::row::FEW_FILES;
-use crate::text::Text;
+use crate::sanitized_text::Text;
 
 /// Which rows are wanted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::file::File;
 use super::item::{Item, Kind, merge_items};
 use super::version::Version;
-use crate::text::{Names, Text, merge_rows};
+use crate::sanitized_text::{Names, Text, merge_rows};
 
 /// A folder with up to this many files in the whole cluster is shown as those files.
 pub(super) const FEW_FILES: usize = 5;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::item::{Item, Kind, alias_of};
 use super::row::{Row, add_rows};
-use crate::text::Text;
+use crate::sanitized_text::Text;
 
 /// The limit on the rows of one name that keep their version.
 const MAX_VERSIONS: usize = 32;

@@ -1,7 +1,7 @@
 //! Puts a finding into words, with a remedy that is possible where its hosts run.
 
 use super::{Finding, Platform, Problem, ProblemKind};
-use crate::text::{counted, size};
+use crate::sanitized_text::{counted, size};
 
 /// How many hosts a sentence names.
 const NAMED: usize = 3;

@@ -9,7 +9,7 @@
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
 //!   `folder_listing`. [`crate::registry`] words those of images.
 //! - `stale_if_error` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
-//! - `resolution` asks the rule for `get`, volumes, `has` and `why`.
+//! - `stale_lookup` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
 mod chunked;
@@ -21,8 +21,8 @@ pub(crate) mod note_topic;
 mod owner;
 mod refusal_id;
 mod repository;
-mod resolution;
 mod stale_if_error;
+mod stale_lookup;
 mod state;
 pub(crate) mod version_claims;
 

@@ -21,7 +21,7 @@ use super::folder;
 use super::folder_listing::Tree;
 use super::note_topic::key_of;
 use super::repository::{AFRESH, NotedFile, Repository, WantedFiles};
-use super::resolution::page_of;
+use super::stale_lookup::page_of;
 use super::state::Notes;
 use crate::Selection;
 
