@@ -33,6 +33,7 @@ stage_image() {
     awk 1 "${authorities[@]}" >"$1/etc/ssl/certs/ca-certificates.crt"
     if [ -n "$glibc" ]; then
         [ -z "$cross" ] || fail "an image for another architecture needs a static binary"
-        ldd "$binary" | grep -o '/[^ ]*' | xargs -I{} install -D {} "$1{}"
+        # Without its cache, the loader misses a library outside the usual folders, such as that of a newer compiler.
+        ldd "$binary" | grep -o '/[^ ]*' | cat - <(echo /etc/ld.so.cache) | xargs -I{} install -D {} "$1{}"
     fi
 }

@@ -20,6 +20,7 @@ for applet in $(busybox --list | grep -vx busybox); do ln -s busybox "bin/$apple
 const DFNODE: &str = r#"
 install -Ds "$0" usr/bin/dfnode
 ldd "$0" | grep -o '/[^ ]*' | xargs -I{} install -D {} .{}
+install -D /etc/ld.so.cache etc/ld.so.cache
 install -dm1777 tmp
 install -dm711 var/lib/dfnode
 install -d etc/ssl/certs

@@ -102,7 +102,7 @@ fn rpm_serves_from_an_empty_root(scene: &Scene) {
     assert!(!warnings.contains("scriptlet"), "{warnings}");
     scene.sh(
         "cp --parents /etc/hosts /etc/ssl/certs/ca-certificates.crt /empty
-         cp --parents $(ldd /empty/usr/bin/dfnode | grep -o '/[^ ]*') /empty",
+         cp --parents /etc/ld.so.cache $(ldd /empty/usr/bin/dfnode | grep -o '/[^ ]*') /empty",
     );
     let host = &scene.lab.hosts()[0];
     let mut run = shell(host.command("env"), "exec chroot /empty dfnode run");
