@@ -114,8 +114,11 @@ fn one_trace_has_spans_from_three_nodes() {
 }
 
 fn start_collector(host: &Host) -> Option<Process> {
-    let rotel = tools_folder().join("rotel/rotel/rotel-agent");
+    let python = tools_folder().join("rotel");
+    let rotel = python.join("lib/python3.13/site-packages/rotel/rotel-agent");
     let mut command = host.command(rotel.canonicalize().ok()?);
+    command.env("LD_LIBRARY_PATH", python.join("lib"));
+    command.env("PYTHONHOME", &python);
     command.args(
         "start --exporter blackhole --debug-log traces --debug-log-verbosity detailed".split(' '),
     );
