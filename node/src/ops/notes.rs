@@ -262,7 +262,7 @@ impl<'a> Topic<'a> {
         }
     }
 
-    /// See [`Hooks::find_files`](crate::hooks::Hooks::find_files).
+    /// See [`Hooks::find_files`](crate::internal_api::Hooks::find_files).
     #[dfnode_base::compiled_once]
     pub(crate) async fn find_files(&self, files: &[Vec<SoughtTask>]) -> Vec<Option<bool>> {
         let mut lacking = BTreeSet::new();

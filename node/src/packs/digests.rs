@@ -16,7 +16,7 @@ use dfnode_tracker::{Digest, TaskId};
 use super::unpack::{IfFull, dissolve};
 use crate::ops::Operations;
 
-/// See [`Hooks::blocked_in_packs`](crate::hooks::Hooks::blocked_in_packs).
+/// See [`Hooks::blocked_in_packs`](crate::internal_api::Hooks::blocked_in_packs).
 #[dfnode_base::compiled_once]
 pub(crate) async fn find_blocked(node: &Operations, digests: &[Digest]) -> Vec<(Blocked, TaskId)> {
     let (mut found, mut sought) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());

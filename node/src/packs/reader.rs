@@ -7,6 +7,7 @@
 //! A download may read its pack several times, above all if the cache turns out to have no room. The reader therefore
 //! keeps the files until the download ends, so that the source sends each only once.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -153,14 +154,7 @@ impl Reader {
         request: PackRequest,
         files: &mut [Option<FoundFile>],
     ) -> Result<PackContent, SourceFailure> {
-        let (mut wanted, mut end, mut start) = (Vec::new(), 0, request.range.start);
-        for (index, file) in pack.files.iter().enumerate() {
-            if request.range.start < end + file.length && end < request.range.end {
-                start = start.min(end);
-                wanted.push(index);
-            }
-            end += file.length;
-        }
+        let (wanted, start) = files_in(pack, &request.range);
         let counts = [&pack.reused.from_cache, &pack.reused.from_peers];
         let sought = if request.is_race { &[] } else { &wanted[..] };
         let reused = cluster_dedup::find(node, pack, &self.tasks, sought, files).await?;
@@ -254,6 +248,19 @@ impl Reader {
             freshness,
         })
     }
+}
+
+/// The files that `range` touches, and the offset in the pack at which the first of them begins.
+fn files_in(pack: &Pack, range: &Range<u64>) -> (Vec<usize>, u64) {
+    let (mut wanted, mut end, mut start) = (Vec::new(), 0, range.start);
+    for (index, file) in pack.files.iter().enumerate() {
+        if range.start < end + file.length && end < range.end {
+            start = start.min(end);
+            wanted.push(index);
+        }
+        end += file.length;
+    }
+    (wanted, start)
 }
 
 /// A freshness that ends no later than either.

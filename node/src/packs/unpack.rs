@@ -323,7 +323,7 @@ pub(super) async fn dissolve(
     ended.ok_or_else(OpError::stopping)
 }
 
-/// See [`Hooks::remove_alone`](crate::hooks::Hooks::remove_alone).
+/// See [`Hooks::remove_alone`](crate::internal_api::Hooks::remove_alone).
 pub(crate) async fn remove_alone(
     node: &Operations,
     task: TaskId,
@@ -358,7 +358,7 @@ pub(crate) async fn single_out_task(
     Ok(obstacle)
 }
 
-/// See [`Hooks::single_out`](crate::hooks::Hooks::single_out).
+/// See [`Hooks::single_out`](crate::internal_api::Hooks::single_out).
 #[dfnode_base::compiled_once]
 pub(crate) async fn single_out(
     node: &Operations,

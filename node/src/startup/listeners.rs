@@ -38,7 +38,7 @@ impl Listeners {
         self.page.as_ref().map(StatusPage::addr)
     }
 
-    /// Serves from [`Hooks::start_answering`](crate::hooks::Hooks::start_answering) until the node stops.
+    /// Serves from [`Hooks::start_answering`](crate::internal_api::Hooks::start_answering) until the node stops.
     pub(crate) fn serve(self, context: &DriverContext, handle: &Handle) {
         let (ops, stop) = (&handle.ops, &context.stop);
         let uid = rustix::process::geteuid().as_raw();
