@@ -156,6 +156,18 @@ fn a_block_takes_the_name_or_the_digest() {
 }
 
 #[test]
+fn no_host_has_a_blocked_tag_of_an_image_that_stays() {
+    let cluster = Cluster::start(&[""]);
+    let [a] = cluster.each();
+    let archive = Archive::of(&[b"base"]);
+    archive.share(a, "team/app:1");
+    archive.share(a, "team/app:2");
+    a.ok(&["block", IMAGE]);
+    assert_eq!(a.run(&["has", IMAGE]).stdout.trim(), "no");
+    a.ok(&["has", &format!("{REPOSITORY}:2")]);
+}
+
+#[test]
 fn the_advised_block_of_all_tags_removes_them() {
     let cluster = Cluster::start(&[""]);
     let [a] = cluster.each();

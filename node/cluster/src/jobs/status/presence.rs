@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::local;
 use crate::command_author::Actor;
 use crate::entries::job::{File, Job};
+use crate::entries::share::{Share, check_blocks};
 use crate::error::Error;
 use crate::jobs::creation::resolve::JobAccess;
 use crate::jobs::name_import::enter_jobs;
@@ -126,11 +127,13 @@ async fn answer(
             });
         }
     }
-    // A pin keeps the files of an image whose tag has ended, but no engine can pull that tag.
+    // A pin keeps the files of an image whose tag has ended, and so does another tag if this one is blocked. No engine can
+    // pull either.
     if let Ok(share::Target::Name(tag)) = share_jobs::parse(&name, "")
         && tag.image().is_some()
     {
-        found.retain(|job| job.spec.share.is_some());
+        let is_allowed = |share: &Share| check_blocks(node.hooks().policy(), share).is_ok();
+        found.retain(|job| job.spec.share.as_deref().is_some_and(is_allowed));
     }
     found.retain(|job| job.is_listed || job.is_active());
     let mut inquiry = PresenceQuery {
