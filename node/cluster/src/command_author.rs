@@ -32,7 +32,7 @@ const USER_OPERATIONS: [&str; 2] = ["list-jobs", "show-job"];
 pub(crate) struct Actor {
     front: EntryPoint,
     key: Option<SecretKey>,
-    /// The [owner] of the entries that it writes.
+    /// The [owner](apply_marker) of the entries that it writes.
     owner: Option<String>,
 }
 

@@ -24,7 +24,7 @@ use crate::problems::{self, Finding, MAX_PROBLEMS};
 use crate::sanitized_text::{Names, Text, add, merge_rows};
 use crate::traffic::{Rates, Savings, Span, Traffic};
 
-/// The limit on one reply for the overview. The asking node gets at most [`FAN_OUT`](crate::tree::FAN_OUT) of them.
+/// The limit on one reply for the overview. The asking node gets at most [`FAN_OUT`](crate::query_tree::FAN_OUT) of them.
 pub const MAX_OVERVIEW_BYTES: usize = 56_000;
 /// The limit on any other reply. The transport takes 256 KiB.
 const MAX_REPLY_BYTES: usize = 200_000;

@@ -1,4 +1,4 @@
-//! Gives the [rule] the commits that a branch has had, and records further ones.
+//! Gives the [rule](crate::catalogue::name_resolution) the commits that a branch has had, and records further ones.
 //!
 //! A caller that asks file by file wants what is cached of the pinned commit, or else of the fullest. If that commit is
 //! whole, it also wants the files that were added since. Any whole commit qualifies. A README, a licence or a picture
