@@ -28,6 +28,7 @@ use url::Url;
 
 pub use self::mesh::{Connected, Mesh};
 pub use crate::callbacks::catalogue_observer::{Observer, ObserverHandle};
+pub use crate::callbacks::file_counts::FileCounts;
 pub use crate::callbacks::pin_holders::{Holders, OfferedVersion, WantedVersion};
 use crate::driver::Command;
 pub use crate::ops::RemoveCopies;
@@ -151,6 +152,11 @@ impl<'a> Hooks<'a> {
     /// Tells the node whom to ask for held versions. Only the first call has an effect.
     pub fn set_holders(self, holders: Box<dyn Holders>) {
         let _ = self.0.ops.news.holders.set(holders);
+    }
+
+    /// Tells the node who knows the files of shared folders. Only the first call has an effect.
+    pub fn set_file_counts(self, counts: Box<dyn FileCounts>) {
+        let _ = self.0.ops.news.file_counts.set(counts);
     }
 
     /// Offers peers a whole version under its own id. Returns `false` if it is missing, or callers are in its task.

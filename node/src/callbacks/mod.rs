@@ -2,6 +2,7 @@
 
 pub(crate) mod back_to_source;
 pub(crate) mod catalogue_observer;
+pub(crate) mod file_counts;
 pub(crate) mod notifications;
 pub(crate) mod pin_holders;
 pub(crate) mod unpacker;

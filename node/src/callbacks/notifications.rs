@@ -9,6 +9,7 @@ use tokio::sync::{Mutex, Notify, mpsc};
 
 use crate::bypassed_versions::UncachedResponses;
 use crate::callbacks::back_to_source::LoopHeartbeat;
+use crate::callbacks::file_counts::FileCounts;
 use crate::callbacks::pin_holders::Holders;
 use crate::callbacks::unpacker::Unpacker;
 use crate::telemetry::counters::Counter;
@@ -27,6 +28,7 @@ pub(crate) struct Notifications {
     /// Signals that a version is whole while an earlier one is held.
     pub(crate) successors: Notify,
     pub(crate) holders: OnceLock<Box<dyn Holders>>,
+    pub(crate) file_counts: OnceLock<Box<dyn FileCounts>>,
     pub(crate) unpacker: OnceLock<Box<dyn Unpacker>>,
     pub(crate) names: Names,
     pub(crate) journal: Journal,
@@ -48,6 +50,7 @@ impl Notifications {
             members: Notify::new(),
             successors: Notify::new(),
             holders: OnceLock::new(),
+            file_counts: OnceLock::new(),
             unpacker: OnceLock::new(),
             names: Names::default(),
             journal: Journal::default(),

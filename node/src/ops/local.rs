@@ -38,7 +38,7 @@ pub(super) async fn parent_bytes(
     Ok(node.news.from_parent.get())
 }
 
-/// Asks how many files the node has something of. A pack is one task, and many files.
+/// Asks how many files the node has something of. A pack or a shared folder's part is one task, and many files.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CountFiles;
 
@@ -49,10 +49,15 @@ pub(super) async fn count_files(
 ) -> Result<u64, OpError> {
     let store = node.store.upgrade().ok_or_else(OpError::stopping)?;
     let counted = spawn_blocking(move || store.count_files_with_packs()).await;
-    match counted.map_err(|_| OpError::stopping())? {
-        Some(files) => Ok(files),
-        None => Ok(node.ask_driver(Command::Status).await?.tasks.into()),
-    }
+    let files = match counted.map_err(|_| OpError::stopping())? {
+        Some(files) => files,
+        None => node.ask_driver(Command::Status).await?.tasks.into(),
+    };
+    let news = Arc::clone(&node.news);
+    let correct = move || news.file_counts.get().map_or(files, |it| it.correct(files));
+    spawn_blocking(correct)
+        .await
+        .map_err(|_| OpError::stopping())
 }
 
 #[derive(Serialize, Deserialize)]

@@ -38,6 +38,25 @@ fn write_folder(root: &Path) {
 }
 
 #[test]
+fn a_shared_folder_counts_by_its_files() {
+    let cluster = Cluster::start(&[""; 2]);
+    let [a, b] = cluster.each();
+    let folder = a.path("folder");
+    write_folder(Path::new(&folder));
+    for files in [202, 203] {
+        share(a, &[&folder, "--name", "team/model", "--copy", "--wait"]);
+        for node in [a, b] {
+            node.ok(&["get", NAME, "-o", &format!("got-{files}")]);
+            assert_eq!(node.figure("files"), files);
+            wait_until("the count in the list", || {
+                node.json(&["ls"])["content"][0]["files"] == files
+            });
+        }
+        fs::write(Path::new(&folder).join("extra"), "2").unwrap();
+    }
+}
+
+#[test]
 fn replicas_outlast_the_sharer() {
     let cluster = Cluster::prepare(&[""; 4]);
     let [_, sharer, _, new] = cluster.each();

@@ -26,6 +26,7 @@ mod name_matching;
 mod placement;
 pub(crate) mod retention;
 pub(crate) mod share_jobs;
+pub(crate) mod shared_folders;
 pub(crate) mod source;
 mod state;
 pub(crate) mod status;
@@ -94,6 +95,7 @@ pub(crate) fn start(record: &Arc<RecordStore>, data: &Path) -> Arc<Jobs> {
     jobs.cx
         .spawn(status::background_survey::run(Arc::clone(&jobs)));
     fetch_from_holders::start(&jobs);
+    shared_folders::start(&jobs);
     name_import::start(&jobs);
     jobs.cx.spawn(source::public_check::run(Arc::clone(&jobs)));
     source::resume::resume(&jobs);

@@ -18,6 +18,7 @@ use super::packed_files::{self, HostContent};
 use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::jobs::pinned_ids;
+use crate::jobs::shared_folders::{self, SharedFolder};
 
 /// The limit on the packed files that the list has one by one.
 const MAX_PACKED_FILES: usize = 50_000;
@@ -39,14 +40,15 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
             own.jobs.readers.keys(),
             crate::jobs::share_jobs::all(&own.jobs),
         );
-        let store = own.cx.node.hooks().store();
+        let (store, all_jobs) = (own.cx.node.hooks().store(), Arc::clone(&own.jobs));
         let inventory = spawn_blocking(move || {
             let Some(store) = store else {
                 return Inventory::default();
             };
             let pinned = pinned_ids(&store, &jobs);
             let content = packed_files::expand(&store, tasks, groups, MAX_PACKED_FILES);
-            list(content, &shares, &versions, pinned, &readers)
+            let folders = shared_folders::cached(&all_jobs, |task| store.has_all(task));
+            list(content, &shares, folders, &versions, pinned, &readers)
         })
         .await
         .unwrap_or_default();
@@ -63,6 +65,7 @@ fn list(
         counts,
     }: HostContent,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
+    shared_folders: BTreeMap<String, SharedFolder>,
     versions: &[(Arc<Job>, Share)],
     pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
@@ -72,6 +75,7 @@ fn list(
         tasks: cached.map(|it| (it.task, it)).collect(),
         pinned,
         counts,
+        shared_folders,
         ..InventoryBuilder::default()
     };
     for group in &groups {
@@ -110,6 +114,7 @@ struct InventoryBuilder<'a> {
     pinned: BTreeSet<TaskId>,
     /// The number of files of each pack that is listed in their place.
     counts: BTreeMap<TaskId, u32>,
+    shared_folders: BTreeMap<String, SharedFolder>,
     /// The repositories of images that need no login.
     public: BTreeSet<String>,
     /// The tasks that need no row for their own URL.
@@ -229,6 +234,14 @@ impl<'a> InventoryBuilder<'a> {
             groups.push(address.group());
         }
         for (group, kind) in groups {
+            // The first part of a shared folder stands for all its files.
+            let count = match self.shared_folders.get(&group) {
+                Some(folder) if folder.parts.first() == Some(&task.task) => {
+                    u32::try_from(folder.files).unwrap_or(u32::MAX)
+                }
+                Some(_) => 0,
+                None => 1,
+            };
             let file = File {
                 group: group.into(),
                 aliases: Vec::new(),
@@ -237,7 +250,7 @@ impl<'a> InventoryBuilder<'a> {
                 name: address.name().into(),
                 variant: address.has_query.then(|| task.task.prefix()),
                 bytes: task.length.unwrap_or(task.done),
-                count: 1,
+                count,
                 is_complete: task.complete,
                 is_pinned: self.pinned.contains(&task.task),
                 is_group_whole: None,

@@ -23,7 +23,8 @@ pub struct File {
     pub variant: Option<[u8; 8]>,
     /// Its length.
     pub bytes: u64,
-    /// How many files it stands for. That is one, except for a pack whose files are not listed one by one.
+    /// How many files it stands for. That is one, except for a shared folder's part, or a pack whose files are not
+    /// listed one by one.
     pub count: u32,
     /// Whether the host has all of it.
     pub is_complete: bool,
