@@ -2,13 +2,14 @@
 //!
 //! A note says what a source gave to anybody, as a node itself has seen it. It counts until a refusal closes its
 //! repository or folder. A job carries the notes of its names in the cluster's record, so every host has them as its own.
-//! Only `repository/kept` notes what needs a token. A caller's own `--cacert` has separate notes.
+//! Only `repository/kept_access` notes what needs a token. A caller's own `--cacert` has separate notes.
 //!
 //! - `note_topic` reads and writes the notes of one registry, repository or folder. `chunked` divides long ones.
 //! - `version_claims` stores the numbered versions of tags, branches and folders, for the rule for names.
 //! - `repository` has the notes of a hub's repository, and `folder` those of any other folder. Both list files in a
 //!   `folder_listing`. [`crate::registry`] words those of images.
-//! - `stale_if_error` asks hubs and folders for `get`, jobs and the proxy, and decides when the notes answer instead.
+//! - `stale_if_error` takes the questions of `get`, jobs and the proxy. `stale_hub` and `stale_folder` ask the source, and
+//!   decide when the notes answer instead.
 //! - `stale_lookup` asks the rule for `get`, volumes, `has` and `why`.
 //! - `job` collects what a job carries.
 
@@ -21,6 +22,8 @@ pub(crate) mod note_topic;
 mod owner;
 mod refusal_id;
 mod repository;
+mod stale_folder;
+mod stale_hub;
 mod stale_if_error;
 mod stale_lookup;
 mod state;
