@@ -256,13 +256,21 @@ fn a_definite_answer_ends_a_pin() {
     let ([node], source) = (cluster.each(), &cluster.source);
     let first = source.publish("first", b"text");
     source.store.fail_with(400);
-    for second in [
-        source.put("private", &Resource::file(b"text").only_for("Bearer x")),
-        source.put("circle", &Resource::redirect("/circle", ("x-any", "1"))),
-        "http://store.test/bucket/key".to_owned(),
-        "s3://bucket/key".to_owned(),
+    for (second, cause) in [
+        (
+            source.put("private", &Resource::file(b"text").only_for("Bearer x")),
+            "401",
+        ),
+        (
+            source.put("circle", &Resource::redirect("/circle", ("x-any", "1"))),
+            "redirect",
+        ),
+        ("http://store.test/bucket/key".to_owned(), "400"),
+        ("s3://bucket/key".to_owned(), "400"),
     ] {
         let id = node.json(&["pin", &first, &second])["id"].to_string();
         wait_until(&second, || node.json(&["jobs", &id])["state"] == "failed");
+        let error = node.json(&["jobs", &id])["error"].to_string();
+        assert!(error.contains(cause), "{second}: {error}");
     }
 }

@@ -119,3 +119,14 @@ pub fn in_region(url: &Url, region: &str) -> Url {
         .append_pair("region", region);
     moved
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_region_is_found_in_the_words_of_releases() {
+        let released = "the bucket is in another region; use --region eu-west-1";
+        assert_eq!(named_region(released), Some("eu-west-1"));
+    }
+}

@@ -116,6 +116,13 @@ mod tests {
     }
 
     #[test]
+    fn the_message_keeps_the_words_that_releases_parse() {
+        let pause = Pause::new(429, Duration::from_secs(301)).unwrap();
+        let released = "is busy (status 429) and asks for a pause of 301 s";
+        assert_eq!(pause.to_string(), released);
+    }
+
+    #[test]
     fn a_pause_is_found_in_its_message() {
         let of = |seconds| Pause::new(429, Duration::from_secs(seconds));
         assert_eq!(Pause::in_text(&format!("it {}", of(301).unwrap())), of(301));
