@@ -218,14 +218,25 @@ fn unblocked_images(record: &RecordStore) -> Vec<Share> {
 /// A line for each of `images` that is blocked by now. The cluster may have had its only copies.
 fn removed_images(record: &RecordStore, images: &[Share]) -> Vec<String> {
     let policy = record.cx.node.hooks().policy();
-    let blocked = images.iter().filter(|it| check_blocks(policy, it).is_err());
-    let names = blocked.filter_map(|it| Some(shown(it.name.as_ref()?.url().as_str())));
-    let line = |name| format!("the hosts remove {name}, so share it again if you unblock it");
-    names
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .map(line)
-        .collect()
+    let (blocked, served): (Vec<_>, Vec<_>) = images
+        .iter()
+        .partition(|it| check_blocks(policy, it).is_err());
+    let name_of = |share: &Share| Some(shown(share.name.as_ref()?.url().as_str()));
+    let line = |share: &Share| {
+        let name = name_of(share)?;
+        let twin = served.iter().find(|it| it.label == share.label);
+        Some(
+            match twin.and_then(|it| name_of(it)).zip(share.label.as_ref()) {
+                Some((other, label)) => format!(
+                    "{name} is refused, but its image stays as {other}; to remove the image, block {}",
+                    label.digest()
+                ),
+                None => format!("the hosts remove {name}, so share it again if you unblock it"),
+            },
+        )
+    };
+    let lines: BTreeSet<_> = blocked.into_iter().filter_map(line).collect();
+    lines.into_iter().collect()
 }
 
 /// The digests that a tag has at its registry. An engine that is refused the tag comes back with those.

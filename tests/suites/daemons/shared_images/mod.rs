@@ -161,8 +161,13 @@ fn no_host_has_a_blocked_tag_of_an_image_that_stays() {
     let [a] = cluster.each();
     let archive = Archive::of(&[b"base"]);
     archive.share(a, "team/app:1");
-    archive.share(a, "team/app:2");
-    a.ok(&["block", IMAGE]);
+    let digest = archive.share(a, "team/app:2");
+    let said = a.ok(&["block", IMAGE]);
+    let stays = format!("stays as {REPOSITORY}:2; to remove the image, block {digest}");
+    assert!(
+        said.contains(&stays) && !said.contains("the hosts remove"),
+        "{said}"
+    );
     assert_eq!(a.run(&["has", IMAGE]).stdout.trim(), "no");
     a.ok(&["has", &format!("{REPOSITORY}:2")]);
 }
