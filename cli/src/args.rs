@@ -20,7 +20,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, Parser, Subcommand};
-use dfnode_daemon::settings::{self, IgnoredQueryParams, StatusAddr};
+use dfnode_daemon::settings::{self, IgnoredQueryParams, ListenAddrOrOff};
 use dfnode_engines::engine::{Engine, Mode};
 
 pub(crate) use chart::{ChartCommand, UntaintArgs};
@@ -30,12 +30,12 @@ pub(crate) use dfnode_daemon::settings::{GetOptions, LogArgs, NodeArgs, ignore_e
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use examples::with_examples;
 pub(crate) use exec::{EnvArgs, EnvFormat, ExecArgs};
-pub(crate) use get::{EmbeddedArgs, GetArgs, NetrcArgs, StoreArgs};
+pub(crate) use get::{EmbeddedArgs, GetArgs, NetrcArgs, RemoteStoreArgs};
 pub(crate) use groups::with_groups;
 pub(crate) use share::ShareArgs;
 pub(crate) use steer::{
-    AccessCommand, ApplyArgs, GrantedRole, JobArgs, JobsArgs, KeyArg, PinArgs, SettingArgs,
-    SteerArgs, SteerCommand,
+    AccessCommand, AccessKeyArg, ApplyArgs, GrantedRole, JobsArgs, PinArgs, SettingArgs,
+    StartJobArgs, SteerArgs, SteerCommand,
 };
 pub(crate) use view::{LsArgs, StatusArgs, ViewCommand};
 
@@ -73,15 +73,15 @@ pub(crate) enum Command {
     #[command(flatten)]
     View(ViewCommand),
     /// List the node's peers
-    Peers(ListArgs),
+    Peers(NodeCommandArgs),
     /// List cached files and running downloads
-    Tasks(ListArgs),
+    Tasks(NodeCommandArgs),
     /// Remove a file, folder, model or image from the cache
     Rm(RmArgs),
     #[command(flatten)]
     Steer(SteerCommand),
     /// Make the running node apply its configuration file, and say what needs a restart
-    Reload(ListArgs),
+    Reload(NodeCommandArgs),
     /// Generate or show a cluster key
     #[command(subcommand)]
     Key(KeyCommand),
@@ -281,7 +281,7 @@ pub(crate) struct SetupArgs {
 
     /// The proxy's address [default: from the configuration file, else 127.0.0.1:65001]
     #[arg(long, value_name = "ADDR", env = "DFNODE_PROXY")]
-    pub(crate) proxy: Option<StatusAddr>,
+    pub(crate) proxy: Option<ListenAddrOrOff>,
 
     /// The node's data folder [default: the same as for `dfnode run`]
     #[arg(long, value_name = "DIR", env = "DFNODE_DATA")]
@@ -330,7 +330,7 @@ pub(crate) enum ConfigCommand {
 
 /// Arguments of `dfnode peers`, `tasks` and `reload`.
 #[derive(Debug, Args)]
-pub(crate) struct ListArgs {
+pub(crate) struct NodeCommandArgs {
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -369,7 +369,7 @@ pub(crate) struct RmArgs {
     pub(crate) tag: String,
 
     #[command(flatten)]
-    pub(crate) key: KeyArg,
+    pub(crate) key: AccessKeyArg,
 
     /// Print JSON
     #[arg(long)]

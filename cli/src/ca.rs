@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use dfnode_daemon::node_config::make_folder;
-use dfnode_engines::Host;
-use dfnode_engines::trust::Store;
+use dfnode_engines::HostFiles;
+use dfnode_engines::trust::TrustStore;
 use dfnode_proxy::{Ca, is_own_certificate};
 
 use crate::args::{CaArgs, CaCommand};
@@ -66,8 +66,8 @@ fn install(data: &Path) -> Result<Exit, ExitError> {
     let ca = load_or_create(data)?;
     let certificate = Ca::certificate_path(data);
     print::note(format!("the certificate is {}", certificate.display()));
-    let host = Host::new(Path::new("/"), print::note);
-    let store = Store::of(&host);
+    let host = HostFiles::new(Path::new("/"), print::note);
+    let store = TrustStore::of(&host);
     if !rustix::process::geteuid().is_root() {
         let what = format!(
             "only root can change the trust store; run as root: {}",
@@ -84,8 +84,8 @@ fn install(data: &Path) -> Result<Exit, ExitError> {
 }
 
 fn remove(data: &Path) -> Result<Exit, ExitError> {
-    let host = Host::new(Path::new("/"), print::note);
-    Store::of(&host).remove(&host, is_own_certificate)?;
+    let host = HostFiles::new(Path::new("/"), print::note);
+    TrustStore::of(&host).remove(&host, is_own_certificate)?;
     for path in [Ca::key_path(data), Ca::certificate_path(data)] {
         match fs::remove_file(&path) {
             Ok(()) => print::note(format!("removed {}", path.display())),

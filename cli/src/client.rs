@@ -9,9 +9,9 @@ use dfnode_node::control::{Client, ClientError};
 use dfnode_node::ops::{OpError, OpErrorKind, Operation};
 use dfnode_node::trusted_path;
 
-use crate::args::{DataDirArgs, KeyArg, SteerArgs};
+use crate::args::{AccessKeyArg, DataDirArgs, SteerArgs};
 use crate::exit::{Exit, ExitError};
-use crate::find_node::{DataDir, NodeSearch};
+use crate::find_node::{DataDir, SearchScope};
 use crate::{print, text_file};
 
 /// The limit on the hosts that a message names.
@@ -32,7 +32,7 @@ impl DaemonClient {
 
     pub(crate) async fn new(
         data_dir: &DataDirArgs,
-        key: &KeyArg,
+        key: &AccessKeyArg,
         is_json: bool,
     ) -> Result<Self, ExitError> {
         let key = key.access_key.as_deref().map(read_key).transpose()?;
@@ -195,7 +195,7 @@ pub(crate) async fn node_of(
     args: &DataDirArgs,
     config: Option<&Path>,
 ) -> Result<(DataDir, Client), ExitError> {
-    let missed = match NodeSearch::of(args.data.as_deref(), config)?.find().await {
+    let missed = match SearchScope::of(args.data.as_deref(), config)?.find().await {
         Ok(found) => return Ok(found),
         Err(missed) => missed,
     };

@@ -17,7 +17,7 @@ use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, Remove
 use dfnode_cluster::commands::member_commands::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
 use dfnode_content::Target;
-use dfnode_content::image::{RegistryLogin, StoredLogin};
+use dfnode_content::image::{LoginSearchResult, RegistryLogin};
 
 use self::format::{table_or, time};
 use crate::args::SteerCommand;
@@ -88,7 +88,7 @@ async fn login_for_tag(rule: &str) -> Option<RegistryLogin> {
     if !rule.ends_with(&format!(":{}", image.reference())) {
         return None;
     }
-    Some(StoredLogin::find(&image).await.login).filter(|it| *it != RegistryLogin::Anonymous)
+    Some(LoginSearchResult::find(&image).await.login).filter(|it| *it != RegistryLogin::Anonymous)
 }
 
 /// Fails if a host refuses the block. A host that is down or silent obeys it when it is back.

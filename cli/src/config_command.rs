@@ -12,7 +12,7 @@ use dfnode_daemon::settings::{NodeArgs, variable_error};
 use tokio::time::timeout;
 
 use crate::cluster_commands::settings::of_daemon;
-use crate::config::{Flags, Settings, Upstream};
+use crate::config::{Flags, Settings, UpstreamProxies};
 use crate::exit::{Exit, ExitError};
 use crate::print;
 
@@ -26,7 +26,7 @@ pub(crate) fn check(flags: Flags) -> Result<Exit, ExitError> {
     match Settings::load_valid(flags, &mut faults) {
         Ok(settings) => {
             print::warnings(&settings.warnings);
-            print::warnings(Upstream::of(&settings).ignored);
+            print::warnings(UpstreamProxies::of(&settings).ignored);
             faults.extend(config_check::faults(&settings));
         }
         Err(fault) => faults.push(fault),

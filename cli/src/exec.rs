@@ -15,11 +15,11 @@ use dfnode_proxy::{ShowTools, ShowUsage, ToolsView, Usage};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use self::embedded_node::OwnNode;
+use self::embedded_node::SharedNodeGuard;
 use self::variables::EnvPlan;
 use crate::args::{DataDirArgs, ExecArgs};
 use crate::exit::{Exit, ExitError};
-use crate::find_node::NodeSearch;
+use crate::find_node::SearchScope;
 use crate::{client, print, wait_for_daemon};
 
 /// How long a node may take to answer before the program runs without it.
@@ -35,7 +35,7 @@ pub(crate) async fn command(args: &ExecArgs) -> Result<Exit, ExitError> {
     let mut view = ask_node(&data_dir, config).await;
     let mut own = None;
     if view.is_err() && !has_daemon(&data_dir, config).await {
-        match Box::pin(OwnNode::start(&args.node)).await {
+        match Box::pin(SharedNodeGuard::start(&args.node)).await {
             Ok(Some(node)) => {
                 data_dir.data = Some(node.folder().to_owned());
                 view = ask_node(&data_dir, config).await;
@@ -100,7 +100,7 @@ async fn has_daemon(data_dir: &DataDirArgs, config: Option<&Path>) -> bool {
 
 /// Returns what the node's proxy offers, or why it cannot be used.
 async fn ask_node(data_dir: &DataDirArgs, config: Option<&Path>) -> Result<ToolsView, String> {
-    if let Ok(search) = NodeSearch::of(data_dir.data.as_deref(), config) {
+    if let Ok(search) = SearchScope::of(data_dir.data.as_deref(), config) {
         wait_for_daemon::wait(&search).await;
     }
     let asking = async {

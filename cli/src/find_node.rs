@@ -56,7 +56,7 @@ fn resolved(path: &Path) -> PathBuf {
 
 /// Where a command looks for its node.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum NodeSearch {
+pub(crate) enum SearchScope {
     /// Only in the folder that the user has named, so that a typo reaches no other node.
     Named(DataDir),
     /// In the folder that the host's configuration file names, if any, and then in the default ones. The daemon may have
@@ -64,7 +64,7 @@ pub(crate) enum NodeSearch {
     Usual(Option<DataDir>),
 }
 
-impl NodeSearch {
+impl SearchScope {
     /// Takes the first of `--data`, `DFNODE_DATA`, and the file of `--config` or `DFNODE_CONFIG`.
     ///
     /// # Errors
@@ -159,15 +159,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("named.toml");
         std::fs::write(&file, "data = '/named'\n").unwrap();
-        let search = NodeSearch::of(None, Some(&file)).unwrap();
-        assert_eq!(search, NodeSearch::Named(DataDir::new("/named".into())));
+        let search = SearchScope::of(None, Some(&file)).unwrap();
+        assert_eq!(search, SearchScope::Named(DataDir::new("/named".into())));
     }
 
     #[test]
     fn the_data_flag_excludes_other_folders() {
         assert_eq!(
-            NodeSearch::of(Some(Path::new("/a")), None).unwrap(),
-            NodeSearch::Named(DataDir::new("/a".into()))
+            SearchScope::of(Some(Path::new("/a")), None).unwrap(),
+            SearchScope::Named(DataDir::new("/a".into()))
         );
     }
 

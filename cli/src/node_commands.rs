@@ -22,7 +22,7 @@ use dfnode_tracker::TaskId;
 use dfnode_view::problems::Severity;
 
 use self::removal::Removal;
-use crate::args::{DataDirArgs, ListArgs, RmArgs, SteerArgs};
+use crate::args::{DataDirArgs, NodeCommandArgs, RmArgs, SteerArgs};
 use crate::client::{DaemonClient, node};
 use crate::exit::{Exit, ExitError};
 use crate::get::request::preparer::RequestPreparer;
@@ -84,7 +84,7 @@ async fn unused_proxy(client: &mut Client) -> Option<String> {
 }
 
 /// `dfnode peers`.
-pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, ExitError> {
+pub(crate) async fn peers(args: &NodeCommandArgs) -> Result<Exit, ExitError> {
     let (_, mut client) = node(&args.data_dir).await?;
     let peers = client.peers().await?;
     if args.json {
@@ -96,7 +96,7 @@ pub(crate) async fn peers(args: &ListArgs) -> Result<Exit, ExitError> {
 }
 
 /// `dfnode tasks`.
-pub(crate) async fn tasks(args: &ListArgs) -> Result<Exit, ExitError> {
+pub(crate) async fn tasks(args: &NodeCommandArgs) -> Result<Exit, ExitError> {
     let tasks = all_tasks(&args.data_dir).await?;
     if args.json {
         return print::json(&json::tasks(&tasks));

@@ -1,20 +1,20 @@
 //! `dfnode reload`: asks the daemon to read its configuration file again.
 
-use dfnode_daemon::reload::Reload;
+use dfnode_daemon::reload::ReloadRequest;
 use dfnode_node::get::Role;
 
-use crate::args::ListArgs;
+use crate::args::NodeCommandArgs;
 use crate::exit::{Exit, ExitError};
 use crate::{client, print};
 
 /// `dfnode reload`.
-pub(crate) async fn command(args: &ListArgs) -> Result<Exit, ExitError> {
+pub(crate) async fn command(args: &NodeCommandArgs) -> Result<Exit, ExitError> {
     let (_, mut client) = client::node(&args.data_dir).await?;
     if client.status().await?.role == Role::Embedded {
         let what = "this is the temporary node of a `dfnode get`; only a node started with `dfnode run` can reload its configuration";
         return Err(ExitError::new(Exit::Other, anyhow::anyhow!(what)));
     }
-    let reloaded = client.call(&Reload).await??;
+    let reloaded = client.call(&ReloadRequest).await??;
     let changes = reloaded.map_err(with_advice).map_err(ExitError::usage)?;
     if args.json {
         return print::json(&changes);

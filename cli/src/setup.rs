@@ -6,10 +6,10 @@ mod watch;
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
 
-use dfnode_daemon::settings::StatusAddr;
+use dfnode_daemon::settings::ListenAddrOrOff;
 use dfnode_engines::engine::{Engine, Mode};
 use dfnode_engines::inspect::HostInspector;
-use dfnode_engines::{Host, Plan, apply, proxy_probe, report};
+use dfnode_engines::{HostFiles, Plan, apply, proxy_probe, report};
 use dfnode_node::get::HeaderRole;
 use dfnode_proxy::{Ca, is_own_certificate};
 
@@ -22,7 +22,7 @@ use crate::{ca, print};
 pub(crate) fn command(args: &SetupArgs) -> Result<Exit, ExitError> {
     check(args)?;
     if args.undo {
-        let host = Host::new(&args.root, print::note);
+        let host = HostFiles::new(&args.root, print::note);
         print::note(apply::undo(&host, args.engine, args.hosts_dir.as_deref())?);
         return Ok(Exit::Ok);
     }
@@ -91,13 +91,13 @@ fn check(args: &SetupArgs) -> Result<(), ExitError> {
 
 /// Returns the proxy's address. The command line overrides the configuration file.
 fn proxy_addr(
-    typed: Option<StatusAddr>,
-    in_file: Option<StatusAddr>,
+    typed: Option<ListenAddrOrOff>,
+    in_file: Option<ListenAddrOrOff>,
 ) -> Result<SocketAddr, ExitError> {
     match typed.or(in_file) {
-        Some(StatusAddr::At(proxy)) => Ok(proxy),
+        Some(ListenAddrOrOff::At(proxy)) => Ok(proxy),
         None => Ok(dfnode_proxy::Config::new(PathBuf::new()).listen),
-        Some(StatusAddr::Off) => Err(ExitError::usage(
+        Some(ListenAddrOrOff::Off) => Err(ExitError::usage(
             "the proxy is off: there is nothing for an engine to pull through; give its address with --proxy",
         )),
     }
@@ -107,7 +107,7 @@ fn proxy_addr(
 pub(crate) fn survey(root: &Path, proxy: SocketAddr, data: &Path) -> HostInspector {
     let file = read_default_file().ok().flatten().unwrap_or_default();
     HostInspector {
-        host: Host::new(root, print::note),
+        host: HostFiles::new(root, print::note),
         proxy,
         certificate: Ca::certificate_path(data),
         containerd_root: file.containerd_root(),
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_proxy_flag_overrides_the_configuration() {
-        let addr = |text: &str| Some(text.parse::<StatusAddr>().unwrap());
+        let addr = |text: &str| Some(text.parse::<ListenAddrOrOff>().unwrap());
         let found = |typed, in_file| {
             proxy_addr(typed, in_file)
                 .ok()

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use dfnode_content::helper_program::Helper;
+use dfnode_content::helper_program::SchemeProgram;
 use dfnode_content::image::ImageName;
 use dfnode_content::{Selection, Target};
 use dfnode_daemon::settings::{ValueError, wrong};
@@ -120,10 +120,10 @@ pub(crate) fn pattern(text: &str) -> Result<glob::Pattern, glob::PatternError> {
 }
 
 /// The program that reads `url`, unless dfnode does.
-pub(crate) fn helper_of(url: &Url) -> Option<Helper> {
+pub(crate) fn helper_of(url: &Url) -> Option<SchemeProgram> {
     check_scheme(url)
         .err()
-        .and_then(|_| Helper::find(url.scheme()))
+        .and_then(|_| SchemeProgram::find(url.scheme()))
 }
 
 /// Whether `text` is an image, and not just as likely a URL without its scheme.

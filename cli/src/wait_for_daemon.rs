@@ -12,7 +12,7 @@ use dfnode_node::control::SOCKET_NAME;
 use tokio::time::{Instant, sleep};
 
 use crate::config::data_in_file;
-use crate::find_node::NodeSearch;
+use crate::find_node::SearchScope;
 
 /// How long a daemon may take to open its socket.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,12 +27,12 @@ const PF_FORKNOEXEC: u64 = 0x40;
 const LAUNCHERS: [&str; 5] = ["", "env", "nice", "nohup", "setsid"];
 
 /// Returns when no daemon of this user is starting where `search` looks. Only the first call of a process waits.
-pub(crate) async fn wait(search: &NodeSearch) {
+pub(crate) async fn wait(search: &SearchScope) {
     static HAS_WAITED: AtomicBool = AtomicBool::new(false);
     if HAS_WAITED.swap(true, Ordering::Relaxed) {
         return;
     }
-    let Some(me) = Process::read(std::process::id()) else {
+    let Some(me) = ProcessTableEntry::read(std::process::id()) else {
         return;
     };
     let began = Instant::now();
@@ -42,7 +42,8 @@ pub(crate) async fn wait(search: &NodeSearch) {
         .collect();
     loop {
         pids.retain(|pid| {
-            Process::read(*pid).is_some_and(|it| it.is_starting(&me, search, began.elapsed()))
+            ProcessTableEntry::read(*pid)
+                .is_some_and(|it| it.is_starting(&me, search, began.elapsed()))
         });
         if pids.is_empty() {
             return;
@@ -51,7 +52,7 @@ pub(crate) async fn wait(search: &NodeSearch) {
     }
 }
 
-struct Process {
+struct ProcessTableEntry {
     pid: u32,
     parent: u64,
     is_running: bool,
@@ -60,7 +61,7 @@ struct Process {
     start: Duration,
 }
 
-impl Process {
+impl ProcessTableEntry {
     fn read(pid: u32) -> Option<Self> {
         let line = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let fields: Vec<_> = line.rsplit_once(") ")?.1.split(' ').collect();
@@ -75,7 +76,7 @@ impl Process {
     }
 
     /// Whether this is, or may be about to become, a daemon that has no socket yet.
-    fn is_starting(&self, me: &Self, search: &NodeSearch, waited: Duration) -> bool {
+    fn is_starting(&self, me: &Self, search: &SearchScope, waited: Duration) -> bool {
         let age = me.start.saturating_sub(self.start) + waited;
         if age >= START_TIMEOUT || self.surroundings() != me.surroundings() {
             return false;
@@ -171,9 +172,10 @@ mod tests {
         command.current_dir(&folder).stdin(Stdio::piped());
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
-        let [me, daemon] = [std::process::id(), child.id()].map(|it| Process::read(it).unwrap());
-        let named = |name: &str| NodeSearch::Named(DataDir::new(folder.path().join(name)));
-        let awaited = [named("its"), named("other"), NodeSearch::Usual(None)]
+        let [me, daemon] =
+            [std::process::id(), child.id()].map(|it| ProcessTableEntry::read(it).unwrap());
+        let named = |name: &str| SearchScope::Named(DataDir::new(folder.path().join(name)));
+        let awaited = [named("its"), named("other"), SearchScope::Usual(None)]
             .map(|search| daemon.is_starting(&me, &search, Duration::ZERO));
         let draft = folder.path().join(format!("{SOCKET_NAME}.{}", child.id()));
         let _socket = UnixListener::bind(&draft).unwrap();

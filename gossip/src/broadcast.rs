@@ -16,7 +16,7 @@ pub const MAX_BACKLOG: usize = 512;
 const MAX_BACKLOG_URGENT: usize = 2 * MAX_BACKLOG;
 
 #[derive(Debug)]
-struct Rumor {
+struct QueuedItem {
     item: Bytes,
     left: u8,
     number: u64,
@@ -26,7 +26,7 @@ struct Rumor {
 /// Items waiting to be gossiped.
 #[derive(Debug, Default)]
 pub(crate) struct BroadcastQueue {
-    rumors: BTreeMap<Key, Rumor>,
+    rumors: BTreeMap<Key, QueuedItem>,
     added: u64,
 }
 
@@ -56,7 +56,7 @@ impl BroadcastQueue {
             self.added += 1;
             self.rumors.insert(
                 key,
-                Rumor {
+                QueuedItem {
                     item,
                     left: times,
                     number,

@@ -28,7 +28,7 @@ mod membership;
 mod sync;
 mod sync_schedule;
 
-use clock::Clock;
+use clock::HybridClock;
 pub use footprint::Footprint;
 use sync_schedule::SyncSchedule;
 
@@ -57,7 +57,7 @@ pub struct Gossip {
     inherited: BTreeMap<Key, Now>,
     own_card: Option<Bytes>,
     has_card_news: bool,
-    clock: Clock,
+    clock: HybridClock,
     schedule: SyncSchedule,
     /// Counts membership changes and events that gossip missed. Shows whether a push/pull was useful.
     learnt: u64,
@@ -74,7 +74,7 @@ impl Gossip {
         me.addrs = advertised(&me.addrs);
         let config = config.workable();
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let clock = Clock::new(me.generation, now);
+        let clock = HybridClock::new(me.generation, now);
         Self {
             swim: Swim::new(config.clone(), me, rng.next_u64()),
             roster: Roster::new(),

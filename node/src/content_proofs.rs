@@ -13,7 +13,7 @@ use dfnode_tracker::{Digest, TaskId, VersionId};
 use tokio::runtime;
 use url::Url;
 
-use crate::ops::{Operations, Topic};
+use crate::ops::{HandlerContext, Topic};
 
 /// How often a proof is noted again while its content is in use.
 const RENEWAL: Duration = Duration::from_mins(10);
@@ -40,14 +40,14 @@ pub(crate) fn of(stored: &TaskSummary, with_supplier: bool) -> Option<(Url, Vec<
 
 /// Notes the proofs of a download's task when that download ends.
 pub(crate) struct ProofRecorder {
-    node: Weak<Operations>,
+    node: Weak<HandlerContext>,
     store: Weak<Store>,
     /// A range is delivered before the digest has matched.
     is_whole: bool,
 }
 
 impl ProofRecorder {
-    pub(crate) fn new(node: &Arc<Operations>, store: &Weak<Store>, request: &Fetch) -> Self {
+    pub(crate) fn new(node: &Arc<HandlerContext>, store: &Weak<Store>, request: &Fetch) -> Self {
         Self {
             node: Arc::downgrade(node),
             store: Weak::clone(store),
@@ -70,7 +70,7 @@ impl ProofRecorder {
     }
 }
 
-async fn renew(node: &Operations, topic: &Url, notes: Vec<(String, Note)>) {
+async fn renew(node: &HandlerContext, topic: &Url, notes: Vec<(String, Note)>) {
     let here = Topic::here(node, topic).await;
     let is_fresh = |name| {
         node.notes
@@ -84,7 +84,7 @@ async fn renew(node: &Operations, topic: &Url, notes: Vec<(String, Note)>) {
 }
 
 /// Marks a request that may not ask its authority, if a member has noted that authority's proof.
-pub(crate) async fn recall(node: &Operations, store: &Weak<Store>, request: &mut Fetch) {
+pub(crate) async fn recall(node: &HandlerContext, store: &Weak<Store>, request: &mut Fetch) {
     let content = request.content.as_ref().filter(|_| !is_share(&request.url));
     let Some((content, topic)) = content.and_then(|it| Some((it, topic_of(&it.digest)?))) else {
         return;

@@ -128,8 +128,8 @@ pub mod store {
     };
     #[doc(hidden)]
     pub use dfnode_store::{
-        ClientWriteGuard, DEFAULT_SHARE_SPACE, LocatedVersion, Location, Portion, ProtectedFrom,
-        SpaceLimits, UnsavedHold, version_id,
+        ClientWriteGuard, DEFAULT_SHARE_SPACE, LocatedVersion, LocationKind, Portion,
+        ProtectedFrom, SpaceLimits, UnsavedHold, version_id,
     };
 }
 

@@ -13,11 +13,11 @@ use dfnode_base::ambient::Clock;
 use dfnode_base::metrics::{MetricRow, Metrics};
 use dfnode_gossip::PeerId;
 use dfnode_http::Routes;
-use dfnode_source::hubs::{File, FileQuery, HubPath};
+use dfnode_source::hubs::{File, FileLookupOptions, HubPath};
 use dfnode_source::is_web;
 use dfnode_source::pack::is_in_store;
 use dfnode_store::notes::{Found, Note, Reach};
-use dfnode_store::{CacheRetries, SpaceWatch, SpaceWatches, Store};
+use dfnode_store::{CacheRetries, SpaceWatch, SpaceWatchFactory, Store};
 use dfnode_tracker::{SourceFailure, TaskId};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -31,8 +31,8 @@ use crate::internal_api::Hooks;
 use crate::ops::row::Row;
 use crate::ops::shares::make_if_empty;
 use crate::ops::{
-    AnnounceRemoval, Call, ListPeers, ListTasks, ListWarnings, OpError, Operation, Operations,
-    Principal, RemoveOperation, RunCheckup, ShowStatus, Survey, Topic, survey,
+    AnnounceRemoval, Call, HandlerContext, ListPeers, ListTasks, ListWarnings, OpError, Operation,
+    Principal, RemoveTask, RunCheckup, ShowStatus, Survey, Topic, survey,
 };
 use crate::settings::Settings;
 use crate::telemetry::completion::DownloadStart;
@@ -42,10 +42,10 @@ use crate::{Warning, content_proofs, packs};
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    pub(crate) ops: Arc<Operations>,
+    pub(crate) ops: Arc<HandlerContext>,
     pub(crate) me: PeerId,
     pub(crate) activity: Arc<Activity>,
-    pub(crate) space_watches: SpaceWatches,
+    pub(crate) space_watches: SpaceWatchFactory,
     pub(crate) metrics: Metrics,
     pub(crate) settings: watch::Sender<Settings>,
     pub(crate) routes: Arc<Routes>,
@@ -235,7 +235,7 @@ impl Handle {
         &self,
         request: &Fetch,
         place: &HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Result<File, SourceFailure> {
         self.ops.sources.describe(request, place, question).await
     }
@@ -411,7 +411,7 @@ impl Handle {
             self.call(Principal::Program, AnnounceRemoval(request.what))
                 .await
         } else {
-            self.call(Principal::User(caller), RemoveOperation(request.what))
+            self.call(Principal::User(caller), RemoveTask(request.what))
                 .await
         };
         outcome.map_err(|error| RemoveError::Internal {

@@ -25,7 +25,7 @@ const MAX_NAMES: usize = 1024;
 
 /// Distinguishes host-local URLs from global ones.
 #[derive(Debug)]
-pub(crate) struct HostLocal {
+pub(crate) struct HostLocalClassifier {
     source: Source,
     /// This host's marker.
     mark: String,
@@ -33,7 +33,7 @@ pub(crate) struct HostLocal {
     known: Mutex<BTreeMap<String, (bool, Instant)>>,
 }
 
-impl HostLocal {
+impl HostLocalClassifier {
     pub(crate) fn new(source: Source) -> Self {
         Self {
             source,
@@ -153,11 +153,11 @@ mod tests {
     use dfnode_api::get::ContentName;
     use dfnode_source::SourceConfig;
 
-    fn here() -> HostLocal {
-        HostLocal::new(Source::new(&SourceConfig::default()).unwrap())
+    fn here() -> HostLocalClassifier {
+        HostLocalClassifier::new(Source::new(&SourceConfig::default()).unwrap())
     }
 
-    async fn tag(here: &HostLocal, url: &str) -> String {
+    async fn tag(here: &HostLocalClassifier, url: &str) -> String {
         let mut request = GetRequest::new(url.parse().unwrap());
         request.tag = "mine".to_owned();
         here.localise(&mut request).await;

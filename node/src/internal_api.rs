@@ -13,29 +13,29 @@ use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_api::sources::SourceSettings;
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use dfnode_gossip::PeerId;
 pub use dfnode_http::{Incident, Incidents, Occurrences};
 use dfnode_source::share::Key;
 use dfnode_store::Store;
-pub use dfnode_store::holds::{Hold, HoldError, HoldKind, HoldLocation, UNCLAIMED};
+pub use dfnode_store::holds::{AllowedContentLocation, Hold, HoldError, HoldKind, UNCLAIMED};
 use dfnode_store::notes::Note;
 pub use dfnode_store::notes::store::JobNote;
 use dfnode_store::notes::store::NoteStore;
-use dfnode_tracker::{BackToSource, Digest, TaskId, VersionId};
+use dfnode_tracker::{BackToSourceReason, Digest, TaskId, VersionId};
 use tokio::sync::futures::Notified;
 use url::Url;
 
 pub use self::mesh::{Connected, Mesh};
 pub use crate::callbacks::catalogue_observer::{Observer, ObserverHandle};
-pub use crate::callbacks::file_counts::FileCounts;
+pub use crate::callbacks::file_counts::FileCountCorrector;
 pub use crate::callbacks::pin_holders::{Holders, OfferedVersion, WantedVersion};
 use crate::driver::Command;
 pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, ClusterRemoval, OpError, Operation, Principal, Removed};
-pub use crate::packs::{IfFull, PackToRemove, UnpackError, UrlPredicate};
-pub use crate::replica::{Replica, ReplicaName, unconfirmed_for_job};
+pub use crate::packs::{IfFull, PackBlockingRemoval, UnpackError, UrlPredicate};
+pub use crate::replica::{ReplicaName, ReplicaRequest, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
 pub use crate::telemetry::journal::{
     BatchRecord, JobBatch, Journal, Record, Request as RecordedRequest, STALLED_AFTER, Snapshot,
@@ -75,7 +75,7 @@ impl<'a> Hooks<'a> {
     pub async fn allow_back_to_source(
         &self,
         task: Option<TaskId>,
-        back_to_source: BackToSource,
+        back_to_source: BackToSourceReason,
     ) -> bool {
         let asking = self
             .0
@@ -145,7 +145,11 @@ impl<'a> Hooks<'a> {
     ///
     /// # Errors
     /// If one is incomplete, or the disk is full or fails.
-    pub async fn secure(self, tasks: &[TaskId], how: HoldLocation) -> Result<(), HoldError> {
+    pub async fn secure(
+        self,
+        tasks: &[TaskId],
+        how: AllowedContentLocation,
+    ) -> Result<(), HoldError> {
         Box::pin(self.running_store()?.secure(tasks, how)).await
     }
 
@@ -155,7 +159,7 @@ impl<'a> Hooks<'a> {
     }
 
     /// Tells the node who knows the files of shared folders. Only the first call has an effect.
-    pub fn set_file_counts(self, counts: Box<dyn FileCounts>) {
+    pub fn set_file_counts(self, counts: Box<dyn FileCountCorrector>) {
         let _ = self.0.ops.news.file_counts.set(counts);
     }
 
@@ -236,7 +240,7 @@ impl<'a> Hooks<'a> {
     /// # Errors
     /// If no peer has it, it does not fit, or it is blocked.
     #[dfnode_base::compiled_once]
-    pub async fn replicate(&self, replica: Replica) -> Result<(), GetError> {
+    pub async fn replicate(&self, replica: ReplicaRequest) -> Result<(), GetError> {
         let command = |reply| Command::Replicate(Box::new(replica), reply);
         let outcome = self.0.ops.ask_driver(command).await;
         outcome.unwrap_or(Err(GetError::Cancelled))
@@ -250,7 +254,7 @@ impl<'a> Hooks<'a> {
     #[dfnode_base::compiled_once]
     pub async fn offer_share(
         &self,
-        file: Arc<Descriptor>,
+        file: Arc<UntrustedFd>,
         key: Option<Key>,
     ) -> Result<Offered, OpError> {
         let store = self.store().ok_or_else(OpError::stopping)?;
@@ -387,10 +391,7 @@ impl<'a> Hooks<'a> {
     /// If the task is unknown or in use, or the node is stopping.
     #[dfnode_base::compiled_once]
     pub async fn remove(&self, who: Principal, task: TaskId) -> Result<u64, RemoveError> {
-        let outcome = self
-            .0
-            .call(who, ops::RemoveOperation(TaskName::Id(task)))
-            .await;
+        let outcome = self.0.call(who, ops::RemoveTask(TaskName::Id(task))).await;
         let outcome = outcome.map_err(|error| RemoveError::Internal {
             what: error.message,
         })?;
@@ -420,7 +421,7 @@ impl<'a> Hooks<'a> {
         (who, until_ms): (Principal, u64),
         is_meant: UrlPredicate,
         if_full: IfFull,
-    ) -> Result<Vec<PackToRemove>, OpError> {
+    ) -> Result<Vec<PackBlockingRemoval>, OpError> {
         crate::packs::single_out(&self.0.ops, who, until_ms, is_meant, if_full).await
     }
 

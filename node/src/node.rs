@@ -12,7 +12,7 @@ use dfnode_api::sources::Sources;
 use dfnode_base::ambient::{self, Clock};
 use dfnode_base::folder;
 use dfnode_base::metrics::Metrics;
-use dfnode_credentials::Environment;
+use dfnode_credentials::LookupContext;
 use dfnode_gossip::{Gossip, Member, Now};
 use dfnode_http::Routes;
 use dfnode_source::Source;
@@ -31,19 +31,19 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::answers::Answers;
-use crate::callbacks::notifications::Notifications;
+use crate::callbacks::notifications::LoopSharedState;
 use crate::checkup::Checker;
 use crate::config::{CACHE_FOLDER, Config, FOLDER_MODE};
 use crate::driver::{
-    Activity, COMMANDS_AHEAD, Driver, DriverContext, GENERATION_FILE, Inputs, Joining, Limits,
-    NodeInfo, Stats, next_generation, previous_id,
+    Activity, COMMANDS_AHEAD, Driver, GENERATION_FILE, Inputs, Joining, Limits, NodeInfo,
+    SharedHandles, Stats, next_generation, previous_id,
 };
 use crate::faults::Faults;
 use crate::handle::Handle;
-use crate::host_local::HostLocal;
-use crate::ops::{self, Operations};
+use crate::host_local::HostLocalClassifier;
+use crate::ops::{self, HandlerContext};
 use crate::packs::{self, Packs};
-use crate::removal_events::Removals;
+use crate::removal_events::RemovalHistory;
 use crate::settings::Settings;
 use crate::startup::error::StartError;
 use crate::startup::full_disk;
@@ -187,7 +187,7 @@ impl Node {
         }
         let store = Arc::new(resources.store.clone());
         let (found, layers) = watch::channel(ops::Layers::default());
-        let ops = Arc::new(Operations {
+        let ops = Arc::new(HandlerContext {
             layers,
             offering: tokio::sync::Mutex::default(),
             output_offers: crate::offered_files::OutputOffers::new(context.about.role),
@@ -198,11 +198,14 @@ impl Node {
             host_local: Arc::clone(&context.here),
             sources: Sources::new(
                 context.source.clone(),
-                Environment::of_process(Arc::clone(&options.routes), config.source.cacert.clone()),
+                LookupContext::of_process(
+                    Arc::clone(&options.routes),
+                    config.source.cacert.clone(),
+                ),
             ),
             settings: settings.subscribe(),
             store: Arc::downgrade(&store),
-            range_readers: crate::sparse::RangeReaders::default(),
+            range_readers: crate::sparse::RangeReadHistory::default(),
             silent: ops::SilentMembers::default(),
             packs: Packs::new((!config.labels.leech).then(|| context.limits.upload.clone())),
             notes: Arc::new(NoteStore::new(
@@ -407,19 +410,19 @@ impl StartupResources {
         options: &StartOptions,
         about: NodeInfo,
         settings: watch::Receiver<Settings>,
-    ) -> DriverContext {
+    ) -> SharedHandles {
         let metrics = Metrics::new();
         crate::telemetry::completion::show_failures(&metrics);
         let read = settings.clone();
         let (me, parents) = (self.identity.peer(), options.parents.as_ref());
         let url_keys = config.keys.accepted().map(|key| key.derive(URL_PURPOSE));
-        let news = Arc::new(Notifications::new(Arc::clone(options.routes.incidents())));
+        let news = Arc::new(LoopSharedState::new(Arc::clone(options.routes.incidents())));
         let credential_key = config.keys.current().derive(CREDENTIAL_PURPOSE);
         let clock = self.store.clock();
         let answers = Answers::load(&config.data, clock, credential_key, Arc::clone(&news));
-        DriverContext {
+        SharedHandles {
             answers: Arc::new(answers),
-            removals: Arc::new(Removals::new(url_keys.collect())),
+            removals: Arc::new(RemovalHistory::new(url_keys.collect())),
             me,
             windows: Arc::default(),
             parents: parents.map(|it| Arc::new(self.source.parents(it, me, metrics.clone()))),
@@ -429,7 +432,7 @@ impl StartupResources {
             store: self.store.clone(),
             compression: Arc::new(Compression::new(move || read.borrow().compresses())),
             source: self.source.clone(),
-            here: Arc::new(HostLocal::new(self.source.clone())),
+            here: Arc::new(HostLocalClassifier::new(self.source.clone())),
             limits: Limits::new(&config.limits),
             policy: options.policy.clone().unwrap_or_default(),
             news,

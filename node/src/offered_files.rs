@@ -47,7 +47,7 @@ impl Drop for VerificationLock<'_> {
 }
 
 /// A verified file, for the driver.
-pub(crate) struct Adoption {
+pub(crate) struct VerifiedFile {
     pub(crate) request: Fetch,
     pub(crate) uid: u32,
     pub(crate) proof: Proof,

@@ -14,7 +14,7 @@ const ECHO_TIME: Duration = Duration::from_mins(10);
 const PROMPT_MS: u64 = 2000;
 
 /// The removals and the downloads that this node has lately been asked for.
-pub(crate) struct Removals {
+pub(crate) struct RemovalHistory {
     /// The keys for hashes of URLs, one for each accepted cluster key.
     pub(crate) url_keys: Vec<[u8; 32]>,
     /// The [names](Self::names_of) of what was removed.
@@ -26,7 +26,7 @@ pub(crate) struct Removals {
     pub(crate) count: AtomicU64,
 }
 
-impl Removals {
+impl RemovalHistory {
     pub(crate) fn new(url_keys: Vec<[u8; 32]>) -> Self {
         Self {
             url_keys,

@@ -15,7 +15,7 @@ pub fn unconfirmed_for_job() -> GetError {
 
 /// A file to copy from peers.
 #[derive(Debug, Clone)]
-pub struct Replica {
+pub struct ReplicaRequest {
     /// What names its task.
     pub name: ReplicaName,
     /// The version that another host has.
@@ -51,7 +51,7 @@ impl ReplicaName {
     }
 }
 
-impl Replica {
+impl ReplicaRequest {
     pub(crate) fn task(&self) -> TaskId {
         match self.offered {
             Some(_) => version_id(self.name.task(), self.version),

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use dfnode_content::catalogue::notes::Notes;
 use dfnode_content::registry::authorization_cache::Key;
-use dfnode_content::registry::{Base, RegistryState};
-use dfnode_content::upstream::credential::Credential;
+use dfnode_content::registry::{BaseUrl, RegistrySession};
+use dfnode_content::upstream::credential::CredentialFingerprint;
 use dfnode_content::upstream::{Client, Event, ExpiringMap, KeyedLocks};
 use dfnode_node::Handle;
 use dfnode_node::outbound::{Allowlist, TrustError};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_tracker::{TaskId, VersionId};
 use hyper::Request;
 use parking_lot::Mutex;
@@ -54,7 +54,7 @@ pub(crate) struct ProxyContext {
     pub(crate) listen: SocketAddr,
     /// The client for upstreams. On a listener for pods it has an allowlist.
     pub(crate) client: Arc<Client>,
-    pub(crate) registries: Arc<RegistryState>,
+    pub(crate) registries: Arc<RegistrySession>,
     /// The version of each file that its source last gave to a pod.
     pub(crate) given_to_pods: ExpiringMap<TaskId, VersionId>,
     /// The confirmed version of a public file that a client got last, by the hash of its URL.
@@ -64,7 +64,7 @@ pub(crate) struct ProxyContext {
     /// The repositories whose last claim has failed, usually because the cluster had the blob or was reading it.
     pub(crate) unclaimed: ExpiringMap<(Origin, String)>,
     /// The folders of the shared images that were pulled last.
-    pub(crate) image_layouts: ExpiringMap<Address, Arc<Layout>>,
+    pub(crate) image_layouts: ExpiringMap<DigestAddress, Arc<Layout>>,
     pub(crate) distrust: CertificateRejections,
     pub(crate) reviews: SetupCheckState,
     pub(crate) probing: KeyedLocks<Authority>,
@@ -82,7 +82,7 @@ pub(crate) struct ProxyContext {
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) timeouts: Timeouts,
     /// The upstream of mirror requests that name none.
-    pub(crate) mirror: Base,
+    pub(crate) mirror: BaseUrl,
     pub(crate) stats: Arc<Stats>,
     pub(crate) bypasses: Arc<Bypasses>,
     pub(crate) pulls: Arc<Pulls>,
@@ -127,7 +127,7 @@ impl ProxyContext {
         node: Handle,
         allowlist: Option<Arc<Allowlist>>,
         main: Option<&Self>,
-        mirror: Base,
+        mirror: BaseUrl,
         ca: Option<Ca>,
         drain: Arc<Drain>,
     ) -> Result<Self, TrustError> {
@@ -149,7 +149,7 @@ impl ProxyContext {
         let client = Arc::new(client);
         Ok(Self {
             listen: config.listen,
-            registries: RegistryState::new(Arc::clone(&client)),
+            registries: RegistrySession::new(Arc::clone(&client)),
             notes: Notes::new(node.clone(), client.tasks.clone(), client.stop.clone()),
             client,
             given_to_pods: ExpiringMap::new(Duration::MAX),
@@ -243,7 +243,7 @@ impl ProxyContext {
     /// The key under which a registry's authorization of `request` is remembered.
     pub(crate) fn authorization_of(&self, origin: &Origin, request: &Request<()>) -> Key {
         let authorizations = &self.registries.authorizations;
-        let credential = Credential::of(request.headers(), authorizations.hash_key());
+        let credential = CredentialFingerprint::of(request.headers(), authorizations.hash_key());
         let target = request.uri().path_and_query();
         authorizations.key(credential, origin, target.map_or("", |it| it.as_str()))
     }

@@ -21,7 +21,7 @@ pub(crate) struct Drain {
     pub(crate) requests: InFlightCounter,
     /// The requests of engines that depend on the proxy. Some keep no connection open between two of them.
     pub(crate) pulls: InFlightCounter,
-    connections: Mutex<Vec<Weak<Mutex<InFlight>>>>,
+    connections: Mutex<Vec<Weak<Mutex<CounterState>>>>,
     /// Cancelled when the proxy closes.
     pub(crate) closing: CancellationToken,
 }
@@ -61,15 +61,15 @@ impl Drain {
 
 /// Counts unfinished units of work, such as requests or bytes.
 #[derive(Clone)]
-pub(crate) struct InFlightCounter(Arc<Mutex<InFlight>>);
+pub(crate) struct InFlightCounter(Arc<Mutex<CounterState>>);
 
-struct InFlight {
+struct CounterState {
     unfinished: usize,
     last_finished: Option<Instant>,
     pause: Duration,
 }
 
-impl InFlight {
+impl CounterState {
     fn is_idle(&self) -> bool {
         let has_paused = |since: Instant| since.elapsed() >= self.pause;
         self.unfinished == 0 && self.last_finished.is_none_or(has_paused)
@@ -78,7 +78,7 @@ impl InFlight {
 
 impl InFlightCounter {
     fn new(pause: Duration) -> Self {
-        Self(Arc::new(Mutex::new(InFlight {
+        Self(Arc::new(Mutex::new(CounterState {
             unfinished: 0,
             last_finished: None,
             pause,
@@ -101,16 +101,16 @@ impl InFlightCounter {
     }
 
     /// Begins one unit, which finishes when the guard is dropped.
-    pub(crate) fn guard(&self) -> ActivityGuard {
+    pub(crate) fn guard(&self) -> InFlightGuard {
         self.begin(1);
-        ActivityGuard(self.clone())
+        InFlightGuard(self.clone())
     }
 }
 
 /// One unfinished unit of an [`InFlightCounter`].
-pub(crate) struct ActivityGuard(InFlightCounter);
+pub(crate) struct InFlightGuard(InFlightCounter);
 
-impl Drop for ActivityGuard {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.finish(1);
     }

@@ -75,17 +75,17 @@ pub(crate) fn in_registry_format(status: StatusCode, code: &str, what: &str) -> 
 
 /// Marks the failure of a request that may succeed if the client sends it to the upstream itself.
 #[derive(Clone, Copy)]
-struct LeftToTheClient;
+struct DirectFallbackHint;
 
 /// Builds the 502 for an upstream that may serve the client, but not the node.
 pub(crate) fn left_to_the_client(what: &str) -> Response<Body> {
     let mut answer = unreachable(what);
-    answer.extensions_mut().insert(LeftToTheClient);
+    answer.extensions_mut().insert(DirectFallbackHint);
     answer
 }
 
 pub(crate) fn is_left_to_the_client(answer: &Response<Body>) -> bool {
-    answer.extensions().get::<LeftToTheClient>().is_some()
+    answer.extensions().get::<DirectFallbackHint>().is_some()
 }
 
 /// Builds the 503 for an exceeded connection limit.

@@ -6,9 +6,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dfnode_content::registry::ContentPath;
-use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
-use dfnode_content::upstream::known_hosts::{Hosts, IsRegistry};
-use dfnode_content::upstream::tokens::{Tokens, is_same_domain, realm_of};
+use dfnode_content::upstream::credential::{
+    CredentialFingerprint, for_source, is_plain, may_identify,
+};
+use dfnode_content::upstream::known_hosts::{HostClassifier, IsRegistry};
+use dfnode_content::upstream::tokens::{TokenRequests, is_same_domain, realm_of};
 use dfnode_content::upstream::{body, strip, url_of};
 use dfnode_http::Body;
 use dfnode_node::outbound::{HostPattern, basic};
@@ -168,12 +170,12 @@ pub fn challenge(bytes: &[u8]) {
     let mut headers = HeaderMap::new();
     headers.insert(WWW_AUTHENTICATE, value.clone());
     let _ = is_registry(&headers);
-    let tokens = Tokens::default();
+    let tokens = TokenRequests::default();
     let stranger = Origin {
         scheme: Scheme::Https,
         authority: Authority::parse("registry.stranger.example", Some(443)).expect("a host"),
     };
-    let hosts = Hosts::new(&[]);
+    let hosts = HostClassifier::new(&[]);
     tokens.learn(&hosts, &stranger, &headers);
     let Some(realm) = value.to_str().ok().and_then(realm_of) else {
         return;
@@ -416,8 +418,12 @@ fn credentials(headers: &HeaderMap) {
         .filter(|(name, _)| may_identify(name))
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect();
-    assert!(Credential::of(headers, &[3; 32]) == Credential::of(&proofs, &[3; 32]));
-    let is_bare = Credential::of(headers, &[3; 32]) == Credential::of(&HeaderMap::new(), &[3; 32]);
+    assert!(
+        CredentialFingerprint::of(headers, &[3; 32])
+            == CredentialFingerprint::of(&proofs, &[3; 32])
+    );
+    let is_bare = CredentialFingerprint::of(headers, &[3; 32])
+        == CredentialFingerprint::of(&HeaderMap::new(), &[3; 32]);
     assert_eq!(is_bare, proofs.is_empty());
     let sent = for_source(headers);
     assert!(sent.len() <= headers.len());

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::registry::Base;
+use dfnode_content::registry::BaseUrl;
 use dfnode_content::registry::image_notes::{ImagePart, ListImageParts};
 use dfnode_node::Handle;
 use dfnode_node::checkup::ProxyState;
@@ -69,8 +69,8 @@ pub struct Proxy {
     tools: Mutex<Tools>,
 }
 
-fn mirror(config: &Config) -> Result<Base, StartError> {
-    Base::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
+fn mirror(config: &Config) -> Result<BaseUrl, StartError> {
+    BaseUrl::of_url(&config.mirror_upstream).ok_or(StartError::MirrorUpstream)
 }
 
 /// Makes the context of the listener at `listen`.

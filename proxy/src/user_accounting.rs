@@ -144,7 +144,7 @@ impl ByteOrigins {
 }
 
 #[derive(Debug, Default)]
-struct Row {
+struct BypassCounters {
     count: AtomicU64,
     bytes: AtomicU64,
 }
@@ -155,7 +155,7 @@ struct Totals {
     from_peers: AtomicU64,
     from_source: AtomicU64,
     from_parent: AtomicU64,
-    passed: Mutex<BTreeMap<(Authority, Bypass), Arc<Row>>>,
+    passed: Mutex<BTreeMap<(Authority, Bypass), Arc<BypassCounters>>>,
 }
 
 /// The totals of one client's user. The default belongs to nobody.
@@ -269,7 +269,7 @@ impl Account {
         }
     }
 
-    fn row(&self, host: &Authority, why: Bypass) -> Arc<Row> {
+    fn row(&self, host: &Authority, why: Bypass) -> Arc<BypassCounters> {
         let (mut rows, key) = (lock(&self.0.passed), (host.clone(), why));
         if rows.len() >= MAX_ROWS && !rows.contains_key(&key) {
             let least = rows.iter().min_by_key(|(_, row)| row.bytes.load(Relaxed));

@@ -70,7 +70,7 @@ impl Flow {
 
 /// The result of a completion check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CompletionCheck {
+pub(crate) enum CompletionStatus {
     /// The transfer is done.
     Done,
     /// The transfer slowed down. Check again at this time.
@@ -258,22 +258,22 @@ impl Links {
     }
 
     /// Runs a scheduled completion check.
-    pub(crate) fn look(&mut self, now: u64, id: FlowId) -> CompletionCheck {
+    pub(crate) fn look(&mut self, now: u64, id: FlowId) -> CompletionStatus {
         let Some(slot) = self.slot(id) else {
-            return CompletionCheck::Stale;
+            return CompletionStatus::Stale;
         };
         let Some(flow) = &mut self.flows[slot as usize] else {
-            return CompletionCheck::Stale;
+            return CompletionStatus::Stale;
         };
         if flow.check_at != now {
-            return CompletionCheck::Stale;
+            return CompletionStatus::Stale;
         }
         let end = flow.end();
         if end <= now {
-            return CompletionCheck::Done;
+            return CompletionStatus::Done;
         }
         flow.check_at = end;
-        CompletionCheck::Later(end)
+        CompletionStatus::Later(end)
     }
 
     #[expect(

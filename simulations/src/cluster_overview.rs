@@ -29,7 +29,7 @@ const BYTE_NANOS: u64 = 80;
 
 /// What a run has measured.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ViewReport {
+pub struct OverviewReport {
     /// The hosts that the overview covers.
     pub answered: u64,
     /// The hosts that it names as silent.
@@ -78,11 +78,11 @@ struct World {
     parts: BTreeMap<usize, QueryState>,
     queue: EventQueue<Event>,
     rng: Rng,
-    report: ViewReport,
+    report: OverviewReport,
 }
 
 /// Asks for the overview of `hosts` hosts, of which some are `stopped` or `too_old`.
-pub fn run_view(hosts: usize, stopped: usize, too_old: usize, seed: u64) -> ViewReport {
+pub fn run_view(hosts: usize, stopped: usize, too_old: usize, seed: u64) -> OverviewReport {
     let mut rng = Rng::new(seed);
     let id = |_| PeerId::from_bytes(*blake3::hash(&rng.draw().to_le_bytes()).as_bytes());
     let mut peers: Vec<_> = (0..hosts).map(id).collect();
@@ -103,7 +103,7 @@ pub fn run_view(hosts: usize, stopped: usize, too_old: usize, seed: u64) -> View
         parts: BTreeMap::new(),
         queue: EventQueue::default(),
         rng,
-        report: ViewReport::default(),
+        report: OverviewReport::default(),
     };
     world.begin(Now::default(), asker, None, &Scope::all(TIME_LIMIT));
     while let Some((micros, event)) = world.queue.take() {
@@ -274,7 +274,7 @@ fn own_summary(host: usize) -> Summary {
     }
 }
 
-impl fmt::Display for ViewReport {
+impl fmt::Display for OverviewReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.time.as_secs_f64();
         writeln!(

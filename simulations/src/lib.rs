@@ -45,13 +45,13 @@ mod world;
 
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
-pub use cluster_overview::{ViewReport, run_view};
-pub use day::{BusyReport, DayParams, DayProgress, DayReport, Snapshot, run_busy, run_day};
+pub use cluster_overview::{OverviewReport, run_view};
+pub use day::{DayParams, DayProgress, DayReport, GossipCostReport, Snapshot, run_busy, run_day};
 pub use overload::{CheckedFigure, Overload};
 #[cfg(feature = "plots")]
 pub use plot::{PlotError, plot_crowd, plot_growth};
 pub use preheat::{PreheatReport, PullDuringPreheat, run_preheat};
-pub use record::{RecordReport, run_record};
+pub use record::{PropagationReport, run_record};
 pub use report::{CrowdRun, Outcome, Report, Sample, Traffic};
 pub use rollout::{
     AbortReason, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload, ZoneLayout,

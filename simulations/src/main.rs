@@ -14,15 +14,15 @@ use mimalloc::MiMalloc;
 
 use crate::command::churn_cost::JoinArgs;
 use crate::command::day::DayArgs;
-use crate::command::events::EventsArgs;
-use crate::command::flash_crowd::FlashCrowd;
-use crate::command::growth::Growth;
+use crate::command::events::GossipCostArgs;
+use crate::command::flash_crowd::FlashCrowdArgs;
+use crate::command::growth::GrowthArgs;
 use crate::command::overload::OverloadArgs;
 use crate::command::preheat::PreheatArgs;
-use crate::command::record::RecordArgs;
+use crate::command::record::ClusterRecordArgs;
 use crate::command::rollout::RolloutArgs;
-use crate::command::sweep::{Run, Sweep};
-use crate::command::view::ViewArgs;
+use crate::command::sweep::{RunCaseArgs, SweepArgs};
+use crate::command::view::OverviewArgs;
 
 /// Counts allocations for the leak check of `day`.
 #[global_allocator]
@@ -40,13 +40,13 @@ struct Args {
 #[derive(Subcommand)]
 enum Command {
     /// Every host wants one file from one source at the same time.
-    FlashCrowd(Box<FlashCrowd>),
+    FlashCrowd(Box<FlashCrowdArgs>),
     /// Measure how time, source load and control traffic scale with the size of a flash crowd.
-    Growth(Growth),
+    Growth(GrowthArgs),
     /// Simulate a day of tasks, churn and evictions, then check that all state returns to its baseline.
     Day(DayArgs),
     /// Measure what gossip events cost a member while the others start many large downloads.
-    Events(EventsArgs),
+    Events(GossipCostArgs),
     /// Every host downloads the same files, with processors and queues that can be overloaded.
     Rollout(RolloutArgs),
     /// Check that slow processors and links cost a rollout only time.
@@ -54,15 +54,15 @@ enum Command {
     /// Every host pulls a file, alone or beside a preheat.
     Preheat(PreheatArgs),
     /// Measure how fast a change of the cluster's record reaches all hosts, and what the record costs at rest.
-    Record(RecordArgs),
+    Record(ClusterRecordArgs),
     /// Measure what the overview of the whole cluster costs the node that asks for it.
-    View(ViewArgs),
+    View(OverviewArgs),
     /// Measure the processor time that a join and a departure cost a node with many cached files.
     Join(JoinArgs),
     /// Run and check one scenario of the catalogue, or list them all if no name is given.
-    Run(Run),
+    Run(RunCaseArgs),
     /// Run the catalogue over many seeds.
-    Sweep(Sweep),
+    Sweep(SweepArgs),
 }
 
 fn main() -> anyhow::Result<()> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use crate::announcements::Announcements;
-use crate::back_to_source::budget::{BackToSource, BackToSourceBudget};
-use crate::back_to_source::races::Races;
+use crate::back_to_source::budget::{BackToSourceBudget, BackToSourceReason};
+use crate::back_to_source::races::SharedRaceState;
 use crate::file::digest_ledger::Verify;
 use crate::file::ids::TaskId;
 use crate::inventory::Churn;
@@ -16,8 +16,8 @@ use crate::load::priority::Priorities;
 use crate::load::slots::Slots;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
 use crate::output::{BlameReason, Output};
-use crate::peers::failure_detector::{FailureDetector, PeerStatus};
-use crate::peers::holders::Holders;
+use crate::peers::failure_detector::{FailureDetector, NoAnswerReason};
+use crate::peers::holders::AnnouncedHolders;
 use crate::peers::membership::MemberView;
 use crate::peers::outliers::Outliers;
 use crate::protocol::message::Message;
@@ -52,7 +52,7 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Now,
     pub(crate) view: &'a MemberView,
     pub(crate) churn: &'a Churn,
-    pub(crate) holders: &'a Holders,
+    pub(crate) holders: &'a AnnouncedHolders,
     pub(crate) links: &'a BTreeMap<PeerId, LinkActivity>,
     pub(crate) isolated: &'a BTreeMap<PeerId, BlameReason>,
     /// Whether this node knows the cluster well enough to act as a coordinator or to read a source.
@@ -63,7 +63,7 @@ pub(crate) struct Context<'a> {
     pub(crate) slots: &'a mut Slots,
     pub(crate) priorities: &'a mut Priorities,
     pub(crate) small_files: &'a mut SmallFiles,
-    pub(crate) races: &'a mut Races,
+    pub(crate) races: &'a mut SharedRaceState,
     pub(crate) detector: &'a mut FailureDetector,
     pub(crate) outliers: &'a mut Outliers,
     pub(crate) back_to_source: &'a mut BackToSourceBudget,
@@ -95,13 +95,13 @@ impl Context<'_> {
     }
 
     /// Why `peer` has not answered the request that was sent at `asked`.
-    pub(crate) fn status(&mut self, peer: PeerId, asked: Now) -> PeerStatus {
+    pub(crate) fn status(&mut self, peer: PeerId, asked: Now) -> NoAnswerReason {
         self.peer_status_since(peer, asked, asked)
     }
 
-    fn peer_status_since(&mut self, peer: PeerId, since: Now, asked: Now) -> PeerStatus {
+    fn peer_status_since(&mut self, peer: PeerId, since: Now, asked: Now) -> NoAnswerReason {
         if peer == self.view.me() {
-            return PeerStatus::CaughtUp;
+            return NoAnswerReason::CaughtUp;
         }
         self.detector.status(self.now, self.rng, peer, since, asked)
     }
@@ -116,12 +116,14 @@ impl Context<'_> {
         until: Now,
     ) -> Option<Now> {
         match self.peer_status_since(peer, since, asked) {
-            PeerStatus::Behind | PeerStatus::Paused => Some(self.detector.next_look(self.now)),
-            PeerStatus::CaughtUp | PeerStatus::Gone => (self.now < until).then_some(until),
+            NoAnswerReason::Behind | NoAnswerReason::Paused => {
+                Some(self.detector.next_look(self.now))
+            }
+            NoAnswerReason::CaughtUp | NoAnswerReason::Gone => (self.now < until).then_some(until),
         }
     }
 
-    pub(crate) fn allow_back_to_source(&mut self, back_to_source: BackToSource) -> bool {
+    pub(crate) fn allow_back_to_source(&mut self, back_to_source: BackToSourceReason) -> bool {
         self.back_to_source
             .allow(self.now, self.multiplier(), back_to_source)
     }

@@ -33,7 +33,7 @@ mod wait_reason;
 pub mod wire;
 
 #[doc(hidden)]
-pub use back_to_source::budget::BackToSource;
+pub use back_to_source::budget::BackToSourceReason;
 #[doc(hidden)]
 pub use back_to_source::races::RaceMessage;
 pub use file::block_set::BlockSet;
@@ -46,7 +46,7 @@ pub use file::layout::{
     Layout, MAX_BLOCK_BYTES, MAX_BLOCKS, MAX_PIECE_BYTES, MAX_SMALL_FILE_BYTES, MIN_BLOCK_BYTES,
 };
 #[doc(hidden)]
-pub use file::memory_window::Availability;
+pub use file::memory_window::PeerAvailability;
 pub use file::meta::{Freshness, MAX_VALIDATOR_BYTES, Meta, SourceFailure, SourceHead, Validators};
 pub use file::signed_url::Signature;
 pub use file::version_rule::{Need, Ruling};

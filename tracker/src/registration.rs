@@ -1,17 +1,17 @@
 //! The client side of coordination: finding a task's coordinator, staying registered, and falling back to acting alone.
 //!
-//! A request is repeated only if the coordinator has [caught up](PeerStatus) without answering it. While that is only behind,
+//! A request is repeated only if the coordinator has [caught up](NoAnswerReason) without answering it. While that is only behind,
 //! the registrant waits and sends nothing. All periods here are [multiplied](TimeoutMultiplier).
 
 use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::budget::BackToSourceReason;
 use crate::context::Context;
 use crate::file::ids::TaskId;
 use crate::load::timeout_multiplier::TimeoutMultiplier;
-use crate::peers::failure_detector::PeerStatus;
+use crate::peers::failure_detector::NoAnswerReason;
 use crate::protocol::message::Outcome;
 use crate::small_files::request_id;
 
@@ -248,16 +248,16 @@ impl Registration {
         }
         if let Some(tries) = self.asked {
             let awaited = self.coordinator.filter(|_| tries != NO_ROOM);
-            match awaited.map_or(PeerStatus::Gone, |it| cx.status(it, self.sent)) {
-                PeerStatus::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
+            match awaited.map_or(NoAnswerReason::Gone, |it| cx.status(it, self.sent)) {
+                NoAnswerReason::CaughtUp if tries < MAX_ATTEMPTS => self.timed = None,
                 status if self.stays(cx, status) => {
                     self.next = cx.detector.next_look(cx.now);
                     return None;
                 }
-                PeerStatus::CaughtUp
-                | PeerStatus::Behind
-                | PeerStatus::Paused
-                | PeerStatus::Gone => {
+                NoAnswerReason::CaughtUp
+                | NoAnswerReason::Behind
+                | NoAnswerReason::Paused
+                | NoAnswerReason::Gone => {
                     return self.give_up_rank(cx, gained.is_some(), peers);
                 }
             }
@@ -282,9 +282,9 @@ impl Registration {
 
     /// Whether to keep waiting for the coordinator. One that has paused is left for another rank, which waits for it in
     /// turn, but not for the source.
-    fn stays(&self, cx: &mut Context<'_>, status: PeerStatus) -> bool {
-        if status != PeerStatus::Paused {
-            return status == PeerStatus::Behind;
+    fn stays(&self, cx: &mut Context<'_>, status: NoAnswerReason) -> bool {
+        if status != NoAnswerReason::Paused {
+            return status == NoAnswerReason::Behind;
         }
         let mut untried = cx.coordinators(&self.task);
         untried.retain(|it| Some(*it) != self.coordinator && !self.unanswered.contains(it));
@@ -371,7 +371,7 @@ impl Registration {
             // every second. Their total is unknown, so assume that it is the whole cluster.
             let all = peers.max(cx.view.others()) as u64;
             let doublings = silent_for.as_secs().saturating_sub(1).min(32);
-            let stall = BackToSource::Stall {
+            let stall = BackToSourceReason::Stall {
                 waited: silent_for,
                 patience: ALONE_AFTER,
             };

@@ -27,13 +27,13 @@ const STANDS_AFTER: Duration = Duration::from_secs(1);
 
 /// When a read signs its digests.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct SigningPolicy {
+pub(crate) struct SigningInterval {
     blocks: usize,
     /// Added to [`SIGN_DELAY`] and [`MIN_REPORT_PERIOD`].
     wait: Duration,
 }
 
-impl SigningPolicy {
+impl SigningInterval {
     /// For a node that has `held` blocks, and may `wait` for a `run` of so many.
     pub(crate) fn new(held: u32, run: u32, wait: Duration) -> Self {
         let mut blocks = SIGN_BLOCKS.max(run as usize);
@@ -188,7 +188,7 @@ impl Read {
         now: Now,
         block: BlockIndex,
         digest: BlockDigest,
-        signing: SigningPolicy,
+        signing: SigningInterval,
     ) -> Option<UnsignedDigests> {
         let follows = u32::try_from(self.unsigned.len())
             .is_ok_and(|count| self.unsigned_first.0 + count == block.0);
@@ -232,7 +232,7 @@ impl Read {
 
     /// Whether a progress report may be sent. Early reports matter because unreported blocks are leased again if this
     /// node dies.
-    pub(crate) fn may_report(&self, now: Now, signing: SigningPolicy) -> bool {
+    pub(crate) fn may_report(&self, now: Now, signing: SigningInterval) -> bool {
         now + REPORT_PERIOD >= self.report_at + MIN_REPORT_PERIOD + signing.wait
     }
 

@@ -33,7 +33,7 @@ pub(crate) use folders::FOLDER_MODE;
 use folders::data_folder;
 pub use folders::{SYSTEM_DATA, absolute, fallback_folders, temporary_folders, user_folders};
 pub(crate) use upstream::DEFAULT_LISTEN;
-pub use upstream::{ProxyVariables, SchemeProxy, Upstream, routes, without_login};
+pub use upstream::{ProxyVariables, SchemeProxy, UpstreamProxies, routes, without_login};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]

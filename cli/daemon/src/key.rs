@@ -13,7 +13,7 @@ use dfnode_node::{Warning, WarningKind};
 use crate::config::{SettingOrigin, Settings, absolute, node_folder, read_default_file};
 use crate::exit::{Exit, ExitError};
 
-pub(crate) use saved_key::NamedKey;
+pub(crate) use saved_key::KeyToSave;
 
 /// How a node belongs to a cluster.
 #[derive(Debug, Clone)]

@@ -13,7 +13,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use self::lines::Output;
-use self::repeats::Repeats;
+use self::repeats::RepeatCounts;
 use crate::exit::ExitError;
 use crate::settings::LogFormat;
 
@@ -52,7 +52,7 @@ pub fn start(
 ) -> Result<(), ExitError> {
     let (filter, handle) = reload::Layer::new(filter_or(level, default)?);
     let _ = FILTER.set(handle);
-    let repeats = Repeats::new(|| LevelFilter::current() > LevelFilter::INFO);
+    let repeats = RepeatCounts::new(|| LevelFilter::current() > LevelFilter::INFO);
     let log = Registry::default().with(filter).with(repeats);
     let output = Output::new();
     let lines = tracing_subscriber::fmt::layer()

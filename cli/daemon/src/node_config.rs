@@ -28,7 +28,7 @@ use crate::config::{
 };
 use crate::exit::{Exit, ExitError};
 use crate::key::Membership;
-use crate::settings::{DurationValue, NodeArgs, StatusAddr};
+use crate::settings::{DurationValue, ListenAddrOrOff, NodeArgs};
 use crate::worker_threads;
 
 /// Creates the data folder if it is missing.
@@ -102,7 +102,7 @@ pub async fn apply_live(values: &NodeArgs, config: &Config, node: &Handle) {
 fn proxy_addresses(values: &NodeArgs) -> Vec<SocketAddr> {
     let mut addresses = Vec::from_iter(values.proxy.is_none().then_some(DEFAULT_LISTEN));
     for proxy in [&values.proxy, &values.pod_proxy] {
-        if let Some(StatusAddr::At(address)) = proxy {
+        if let Some(ListenAddrOrOff::At(address)) = proxy {
             addresses.push(*address);
         }
     }
@@ -192,8 +192,8 @@ pub fn node_config(
         config.source.cacert.push(pem);
     }
     match values.status {
-        Some(StatusAddr::At(address)) => config.status = Some(address),
-        Some(StatusAddr::Off) => config.status = None,
+        Some(ListenAddrOrOff::At(address)) => config.status = Some(address),
+        Some(ListenAddrOrOff::Off) => config.status = None,
         None => {}
     }
     Ok(config)
@@ -204,13 +204,13 @@ pub fn proxy_config(settings: &Settings) -> Result<Option<ProxyConfig>, ExitErro
     let values = &settings.values;
     let mut config = ProxyConfig::new(settings.data.clone());
     match values.proxy {
-        Some(StatusAddr::Off) if matches!(values.pod_proxy, Some(StatusAddr::At(_))) => {
+        Some(ListenAddrOrOff::Off) if matches!(values.pod_proxy, Some(ListenAddrOrOff::At(_))) => {
             return Err(ExitError::usage(
                 "--pod-proxy needs the proxy; leave out `--proxy off`",
             ));
         }
-        Some(StatusAddr::Off) => return Ok(None),
-        Some(StatusAddr::At(address)) => config.listen = address,
+        Some(ListenAddrOrOff::Off) => return Ok(None),
+        Some(ListenAddrOrOff::At(address)) => config.listen = address,
         None => {}
     }
     config.registries.clone_from(&values.registry);
@@ -300,8 +300,8 @@ pub fn defaults(settings: &Settings) -> Result<NodeArgs, ExitError> {
     Ok(NodeArgs {
         data: Some(settings.data.clone()),
         listen: Some(config.listen),
-        status: config.status.map(StatusAddr::At),
-        proxy: Some(StatusAddr::At(proxy.listen)),
+        status: config.status.map(ListenAddrOrOff::At),
+        proxy: Some(ListenAddrOrOff::At(proxy.listen)),
         prefetch: Some(proxy.prefetch),
         mirror_upstream: Some(proxy.mirror_upstream),
         host_name: Some(system_name()),

@@ -9,7 +9,7 @@ use tokio::signal::unix::Signal;
 use crate::{signals, systemd, traces};
 
 /// The process in which a daemon runs.
-pub(crate) enum Process {
+pub(crate) enum ProcessOwnership {
     /// The daemon has the process to itself, as with `dfnode run`. The program was built from `commit`.
     Own {
         hangups: Signal,
@@ -19,7 +19,7 @@ pub(crate) enum Process {
     Shared,
 }
 
-impl Process {
+impl ProcessOwnership {
     /// Shows the build in the metrics of a new node, and starts sending its traces.
     pub(crate) fn observe(&self, node: &Handle, host_name: &str) {
         if let Self::Own { commit, .. } = *self {

@@ -7,24 +7,24 @@ use dfnode_node::ops::OpError;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::active_settings::Changes;
-pub(crate) use self::active_settings::Running;
+pub(crate) use self::active_settings::ActiveSettings;
+pub use self::active_settings::ChangedSettings;
 
 /// What a reload has changed, or why it has changed nothing.
-pub(crate) type Outcome = Result<Changes, String>;
+pub(crate) type Outcome = Result<ChangedSettings, String>;
 
 /// Asks a daemon to reload.
 #[derive(Serialize, Deserialize)]
-pub struct Reload;
+pub struct ReloadRequest;
 
 dfnode_node::operations! {
-    "reload": Reload => Outcome, Manage;
+    "reload": ReloadRequest => Outcome, Manage;
 }
 
 /// Offers the operation on `node`. Each request arrives as the channel for its reply.
 pub(crate) fn requests(node: &Handle) -> mpsc::Receiver<oneshot::Sender<Outcome>> {
     let (requests, received) = mpsc::channel(1);
-    node.offer(move |_, Reload| {
+    node.offer(move |_, ReloadRequest| {
         let requests = requests.clone();
         async move {
             let (reply, outcome) = oneshot::channel();

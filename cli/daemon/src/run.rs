@@ -29,8 +29,8 @@ use crate::node_config::{
     apply_live, is_folder_in_use, make_folder, name_owner, node_config, start_options,
 };
 use crate::node_labels::NodeLabels;
-use crate::process::Process;
-use crate::reload::{self, Running};
+use crate::process::ProcessOwnership;
+use crate::reload::{self, ActiveSettings};
 use crate::services::{Services, ServicesConfig};
 use crate::settings::DRAIN_TIMEOUT;
 use crate::{cloned_identity, log, signals};
@@ -58,7 +58,11 @@ pub fn run(
 ) -> BoxFuture<'static, Result<Exit, ExitError>> {
     Box::pin(async move {
         let hangups = signals::hangups()?;
-        let daemon = Box::pin(Daemon::start_in(Process::Own { hangups, commit }, settings)).await?;
+        let daemon = Box::pin(Daemon::start_in(
+            ProcessOwnership::Own { hangups, commit },
+            settings,
+        ))
+        .await?;
         // One listener serves all runs, so that no signal is lost between two of them.
         daemon.serve(Box::pin(signals::shutdown_requested())).await
     })
@@ -73,8 +77,8 @@ pub struct Daemon {
 
 /// What a daemon keeps when its node restarts.
 struct StateAcrossRestarts {
-    process: Process,
-    running: Running,
+    process: ProcessOwnership,
+    running: ActiveSettings,
     membership: Membership,
     labels: NodeLabels,
     is_renewed: AtomicBool,
@@ -88,11 +92,11 @@ impl Daemon {
     pub fn start(flags: Vec<OsString>) -> BoxFuture<'static, Result<Self, ExitError>> {
         Box::pin(async {
             let settings = Settings::load(Flags::isolated(flags)?)?;
-            Box::pin(Self::start_in(Process::Shared, settings)).await
+            Box::pin(Self::start_in(ProcessOwnership::Shared, settings)).await
         })
     }
 
-    async fn start_in(process: Process, settings: Settings) -> Result<Self, ExitError> {
+    async fn start_in(process: ProcessOwnership, settings: Settings) -> Result<Self, ExitError> {
         // Check the key first, so that a node that cannot join leaves no folder behind.
         let membership =
             key::membership(&settings).map_err(|failure| name_owner(failure, &settings.data))?;
@@ -102,7 +106,7 @@ impl Daemon {
         let labels = NodeLabels::read(&settings).await;
         let state = Box::new(StateAcrossRestarts {
             process,
-            running: Running::new(settings, &membership),
+            running: ActiveSettings::new(settings, &membership),
             membership,
             labels,
             is_renewed: AtomicBool::new(false),
@@ -167,7 +171,7 @@ async fn start_parts(
     if running.cluster.contains_key("log-level") {
         log::set_level(settings.values.log_level.as_deref())?;
     }
-    let named_key = key::NamedKey::of(membership, settings);
+    let named_key = key::KeyToSave::of(membership, settings);
     let mut options = start_options(settings, Role::Daemon)?;
     options.policy = Some(saved.policy());
     // `serve_reloads` adds the last operation, and lets the node answer.
@@ -303,8 +307,8 @@ async fn copy_deleted(node: &Handle) {
 async fn serve_reloads(
     node: &Handle,
     services: &mut Services,
-    running: &mut Running,
-    process: &mut Process,
+    running: &mut ActiveSettings,
+    process: &mut ProcessOwnership,
 ) -> Infallible {
     let mut requests = reload::requests(node);
     // A client may reload or stop the daemon as soon as it answers, so the handlers for both come first.

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use crate::config::{Settings, cluster};
 use crate::exit::{Exit, ExitError};
 use crate::node_config::{proxy_config, system_name};
-use crate::settings::StatusAddr;
+use crate::settings::ListenAddrOrOff;
 
 /// What runs beside the node.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl ServicesConfig {
         listening
             .values
             .proxy
-            .take_if(|proxy| *proxy == StatusAddr::Off);
+            .take_if(|proxy| *proxy == ListenAddrOrOff::Off);
         let steering = dfnode_cluster::Config {
             admins: values.admins(),
             name: values.host_name.clone().unwrap_or_else(system_name),
@@ -118,7 +118,7 @@ async fn start_proxy(
     }
     let mut proxy = Proxy::start_with(config.clone(), settings.values.tools(), node).await?;
     let upstreams = &settings.values.pod_upstream;
-    if let Some(StatusAddr::At(addr)) = settings.values.pod_proxy {
+    if let Some(ListenAddrOrOff::At(addr)) = settings.values.pod_proxy {
         let listener = TcpListener::bind(addr).await.with_context(|| {
             format!("cannot listen on {addr} for pods; give another address with --pod-proxy")
         })?;

@@ -18,8 +18,8 @@ pub use rows::ReloadScope;
 pub(crate) use table::DRAIN_TIMEOUT;
 pub use table::NodeArgs;
 pub use values::{
-    AdvertisedAddress, DurationValue, IgnoredQueryParams, JoinAddress, StatusAddr, StoreFolder,
-    ValueError, filter, wrong,
+    AdvertisedAddress, DurationValue, IgnoredQueryParams, JoinAddress, ListenAddrOrOff,
+    RemoteFolderUrl, ValueError, filter, wrong,
 };
 pub use variables::{ignore_empty_variables, variable_error, variable_of};
 

@@ -36,13 +36,13 @@ pub fn of_node() -> io::Result<Runtime> {
 
 /// A node's runtime that shuts down in the background, so that it can be dropped inside another runtime.
 #[derive(Debug)]
-pub struct Threads {
+pub struct NodeRuntime {
     handle: Handle,
     /// `None` only during drop.
     runtime: Option<Runtime>,
 }
 
-impl Threads {
+impl NodeRuntime {
     /// See [`of_node`].
     ///
     /// # Errors
@@ -65,7 +65,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for NodeRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -79,6 +79,6 @@ mod tests {
 
     #[tokio::test]
     async fn threads_can_be_dropped_inside_a_runtime() {
-        drop(Threads::of_node().unwrap());
+        drop(NodeRuntime::of_node().unwrap());
     }
 }

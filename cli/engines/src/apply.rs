@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::containerd::layer_access;
 use crate::engine::{self, Engine, HOSTS_FILE, Mode};
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::inspect::HostInspector;
 use crate::journal::Journal;
 use crate::service_unit::Service;
@@ -41,7 +41,7 @@ pub fn write(
 /// # Errors
 /// If a file cannot be restored.
 pub fn restore(
-    host: &Host,
+    host: &HostFiles,
     engine: Engine,
     hosts_dir: Option<&Path>,
 ) -> anyhow::Result<Vec<PathBuf>> {
@@ -52,7 +52,7 @@ pub fn restore(
 ///
 /// # Errors
 /// If a file cannot be restored.
-pub fn undo(host: &Host, engine: Engine, hosts_dir: Option<&Path>) -> anyhow::Result<String> {
+pub fn undo(host: &HostFiles, engine: Engine, hosts_dir: Option<&Path>) -> anyhow::Result<String> {
     let mut restored = restore(host, engine, hosts_dir)?;
     if hosts_dir.is_none() {
         trust::remove_if_unused(host)?;

@@ -21,7 +21,7 @@ use self::installation::{Installation, SNAP_DATA};
 use self::planner::Planner;
 use crate::engine::{CONTAINERD_HOSTS_DIR, DOCKER_HOSTS_DIR, Engine, Mode};
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::hosts_dir::HostsDir;
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::proxy_mode;
@@ -35,7 +35,7 @@ const FETCHING_SNAPSHOTTERS: [(&str, &str); 4] = [
 ];
 
 /// Whether a Kubernetes distribution on the host brings its own containerd.
-pub(crate) fn is_bundled(host: &Host) -> bool {
+pub(crate) fn is_bundled(host: &HostFiles) -> bool {
     !Installation::bundled(host).is_empty()
 }
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 use self::settings::{COMMAND_LINE, DockerSettings, PROXIES};
 use crate::engine::{DEFAULT_HOSTS, DOCKER_HOSTS_DIR, Engine, HOSTS_FILE, Mode};
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::hosts_dir::HostsDir;
 use crate::hosts_file::{UnservedReason, is_registry, server_name};
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
@@ -150,7 +150,7 @@ impl DockerSettings {
     }
 
     /// Whether `_default` breaks no pull. The names that resolve to loopback cannot be listed to exclude them.
-    fn may_have_default(&self, host: &Host, plan: &mut Plan) -> bool {
+    fn may_have_default(&self, host: &HostFiles, plan: &mut Plan) -> bool {
         let folder = Path::new(DOCKER_HOSTS_DIR).join(DEFAULT_HOSTS);
         let Some(key) = self.older_registry_key().filter(|_| !host.has(&folder)) else {
             return true;
@@ -243,7 +243,7 @@ impl DockerSettings {
         Ok(())
     }
 
-    fn has_older_settings(&self, host: &Host) -> bool {
+    fn has_older_settings(&self, host: &HostFiles) -> bool {
         self.process
             .as_ref()
             .is_some_and(|process| process.predates(host, &self.path))
@@ -283,7 +283,7 @@ fn mirror_upstream(context: &PlanInput<'_>) -> Option<String> {
 }
 
 /// Reports the registries that users have logged in to, because docker gives a mirror no credentials.
-fn check_logins(host: &Host, plan: &mut Plan) {
+fn check_logins(host: &HostFiles, plan: &mut Plan) {
     plan.notes.push("docker gives a mirror no credentials, so images that need a login are shared only with --mode proxy".into());
     for home in host.homes() {
         let settings: Value = host

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::containerd;
 use crate::engine::Engine;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::process::Process;
 
 /// Folders that show a client of containerd's other than docker.
@@ -16,7 +16,7 @@ const CLIENTS: [&str; 4] = [
 ];
 
 /// Returns the evidence that nobody uses the engine. A mounted host that hides its processes gives none.
-pub(crate) fn why_unused(host: &Host, engine: Engine) -> Option<&'static str> {
+pub(crate) fn why_unused(host: &HostFiles, engine: Engine) -> Option<&'static str> {
     let runs = |program| Process::daemons(host, program).next().is_some();
     let stopped = |program| (!runs(program)).then_some("it is not running");
     match engine {
@@ -32,7 +32,7 @@ pub(crate) fn why_unused(host: &Host, engine: Engine) -> Option<&'static str> {
     }
 }
 
-fn podman_has_images(host: &Host) -> bool {
+fn podman_has_images(host: &HostFiles) -> bool {
     let homes = host.homes();
     let mut stores: Vec<PathBuf> = vec!["/var/lib/containers/storage".into()];
     let mut files: Vec<PathBuf> = vec!["/etc/containers/storage.conf".into()];
@@ -45,7 +45,7 @@ fn podman_has_images(host: &Host) -> bool {
     lists.any(|folder| host.text(folder.join("images.json")).contains('{'))
 }
 
-fn moved_store(host: &Host, file: &Path) -> Option<PathBuf> {
+fn moved_store(host: &HostFiles, file: &Path) -> Option<PathBuf> {
     let settings: toml::Table = host.text(file).parse().ok()?;
     Some(settings.get("storage")?.get("graphroot")?.as_str()?.into())
 }

@@ -26,7 +26,7 @@ pub(crate) type Version = (u32, u32);
 
 /// A view of a host's files.
 #[derive(Clone, Debug)]
-pub struct Host {
+pub struct HostFiles {
     root: PathBuf,
     /// Tells the administrator of a change.
     pub(crate) note: fn(String),
@@ -36,7 +36,7 @@ pub struct Host {
     pub(crate) hidden_if_empty: BTreeSet<PathBuf>,
 }
 
-impl Host {
+impl HostFiles {
     /// The host whose folders are mounted under `root`, as it is on disk. `note` gets a line for each change.
     pub fn new(root: &Path, note: fn(String)) -> Self {
         Self {

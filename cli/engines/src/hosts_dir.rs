@@ -10,8 +10,8 @@ use dfnode_base::IMAGE_REGISTRY;
 
 use crate::engine::{DEFAULT_HOSTS, HOSTS_FILE, MARK};
 use crate::finding::Finding;
-use crate::host_files::{Host, file_name};
-use crate::hosts_file::{HostsFile, Route, is_registry, server_name};
+use crate::host_files::{HostFiles, file_name};
+use crate::hosts_file::{HostsFile, MirrorChain, is_registry, server_name};
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::registry_certificates;
 
@@ -71,7 +71,7 @@ impl HostsDir {
     }
 
     /// Returns the folder that holds each registry's settings.
-    fn folders(&self, host: &Host) -> BTreeMap<String, PathBuf> {
+    fn folders(&self, host: &HostFiles) -> BTreeMap<String, PathBuf> {
         let mut folders = BTreeMap::new();
         for root in std::iter::once(&self.root).chain(&self.later) {
             // `host_5000_` takes precedence over `host:5000`.
@@ -116,7 +116,7 @@ impl HostsDir {
         let is_hidden = folder.parent() != Some(&self.root);
         let path = self.root.join(file_name(folder)).join(HOSTS_FILE);
         let mut file = self.load(host, registry, folder)?;
-        let route = Route::of(context, &file, registry)
+        let route = MirrorChain::of(context, &file, registry)
             .inspect_err(|obstacle| plan.manual.push((scope, obstacle.finding(name, folder))))
             .ok();
         if let Some(route) = &route {
@@ -159,7 +159,7 @@ impl HostsDir {
         Ok(())
     }
 
-    fn load(&self, host: &Host, registry: &str, folder: &Path) -> Result<HostsFile, Finding> {
+    fn load(&self, host: &HostFiles, registry: &str, folder: &Path) -> Result<HostsFile, Finding> {
         let mut file = HostsFile::load(host, folder)?;
         if registry == "docker.io" && !file.has_mirrors() {
             for url in &self.hub_mirrors {
@@ -205,7 +205,7 @@ impl HostsDir {
 }
 
 /// Says what becomes of a registry's other mirrors.
-fn describe(plan: &mut Plan, route: &Route, registry: &str, folder: &Path) {
+fn describe(plan: &mut Plan, route: &MirrorChain, registry: &str, folder: &Path) {
     if let Some((mirrors, why)) = &route.unshared {
         plan.lacks(
             AffectedPulls::Some,
@@ -225,7 +225,7 @@ fn describe(plan: &mut Plan, route: &Route, registry: &str, folder: &Path) {
 }
 
 /// Whether setup has created the file, even if somebody has edited it since.
-fn is_from_setup(host: &Host, path: &Path) -> bool {
+fn is_from_setup(host: &HostFiles, path: &Path) -> bool {
     matches!(host.read_from_disk(path), Ok(Some(text)) if text.starts_with(MARK))
 }
 
@@ -241,7 +241,7 @@ fn registry_of(folder: &str) -> String {
 }
 
 /// Returns k3s or RKE2, if it writes the file again at each start.
-fn generator(host: &Host, path: &Path) -> Option<&'static str> {
+fn generator(host: &HostFiles, path: &Path) -> Option<&'static str> {
     let text = host.text(path);
     ["k3s", "rke2"]
         .into_iter()
@@ -253,7 +253,7 @@ fn generated(
     context: &PlanInput<'_>,
     plan: &mut Plan,
     file: &HostsFile,
-    route: &Route,
+    route: &MirrorChain,
     program: &str,
     registry: &str,
     path: &Path,

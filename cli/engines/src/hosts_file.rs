@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
 
-use self::entry::Entry;
+use self::entry::ServerEntry;
 pub(crate) use self::entry::{is_loopback, is_plain_http, is_registry, server_name};
 use self::node_table::{MIRROR_HEADER, NodeTable, REGISTRY_HEADER};
-pub(crate) use self::route::{Route, UnservedReason};
+pub(crate) use self::route::{MirrorChain, UnservedReason};
 use crate::config_formats::{self, entries};
 use crate::engine::HOSTS_FILE;
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::plan::PlanInput;
 
 /// The settings in one registry's folder.
@@ -26,7 +26,7 @@ pub(crate) struct HostsFile {
 
 impl HostsFile {
     /// Reads a folder. Its certificate files count only without a `hosts.toml`, so they become settings.
-    pub(crate) fn load(host: &Host, folder: &Path) -> Result<Self, Finding> {
+    pub(crate) fn load(host: &HostFiles, folder: &Path) -> Result<Self, Finding> {
         let path = folder.join(HOSTS_FILE);
         let mut document = config_formats::toml(&path, &host.read(&path)?.unwrap_or_default())?;
         let name = |path: &PathBuf| path.display().to_string();
@@ -81,21 +81,21 @@ impl HostsFile {
         all.any(|entry| !entry.url.is_empty() && !context.is_node(entry.url))
     }
 
-    fn mirrors(&self) -> Vec<Entry<'_>> {
+    fn mirrors(&self) -> Vec<ServerEntry<'_>> {
         mirrors(&self.document)
     }
 
     /// Returns the entry that the engine tries after the mirrors.
-    fn server(&self) -> Entry<'_> {
+    fn server(&self) -> ServerEntry<'_> {
         let url = self.document.get("server").and_then(Item::as_str);
-        Entry {
+        ServerEntry {
             url: url.unwrap_or_default(),
             settings: self.document.as_item(),
         }
     }
 
     /// Returns the node's entry, and how many come before it.
-    fn node(&self, context: &PlanInput<'_>) -> Option<(usize, Entry<'_>)> {
+    fn node(&self, context: &PlanInput<'_>) -> Option<(usize, ServerEntry<'_>)> {
         let mut all = self.mirrors().into_iter().enumerate();
         all.find(|(_, entry)| context.is_node(entry.url) && entry.can("pull"))
     }
@@ -106,13 +106,13 @@ impl HostsFile {
     }
 
     /// Whether the node's table is where and what `route` needs.
-    pub(crate) fn follows(&self, context: &PlanInput<'_>, route: &Route) -> bool {
+    pub(crate) fn follows(&self, context: &PlanInput<'_>, route: &MirrorChain) -> bool {
         self.node(context).is_some_and(|(position, entry)| {
             position == route.position && NodeTable::read(entry) == self.table(context, route)
         })
     }
 
-    fn table(&self, context: &PlanInput<'_>, route: &Route) -> NodeTable {
+    fn table(&self, context: &PlanInput<'_>, route: &MirrorChain) -> NodeTable {
         let present = self.node(context).map(|(_, entry)| NodeTable::read(entry));
         present
             .unwrap_or_else(|| NodeTable::new(context.url()))
@@ -120,7 +120,7 @@ impl HostsFile {
     }
 
     /// Returns the essential lines of the node's table.
-    pub(crate) fn excerpt(&self, context: &PlanInput<'_>, route: &Route) -> String {
+    pub(crate) fn excerpt(&self, context: &PlanInput<'_>, route: &MirrorChain) -> String {
         self.table(context, route).excerpt()
     }
 
@@ -132,7 +132,7 @@ impl HostsFile {
     pub(crate) fn with_node(
         mut self,
         context: &PlanInput<'_>,
-        route: &Route,
+        route: &MirrorChain,
     ) -> Result<String, Finding> {
         let table = self.table(context, route).text();
         if let Some(mirrors) = self.document.get_mut("host").and_then(Item::as_table_mut) {
@@ -164,15 +164,20 @@ impl HostsFile {
 pub(crate) fn may_hold_secrets(text: &str) -> bool {
     text.parse::<DocumentMut>().is_ok_and(|document| {
         let mut headers = entries(document.get("header"));
-        headers.extend(mirrors(&document).into_iter().flat_map(Entry::headers));
+        headers.extend(
+            mirrors(&document)
+                .into_iter()
+                .flat_map(ServerEntry::headers),
+        );
         let is_plain = |name: &str| [MIRROR_HEADER, REGISTRY_HEADER].contains(&name);
         !headers.iter().all(|(name, _)| is_plain(name))
     })
 }
 
-fn mirrors(document: &DocumentMut) -> Vec<Entry<'_>> {
+fn mirrors(document: &DocumentMut) -> Vec<ServerEntry<'_>> {
     let all = entries(document.get("host")).into_iter();
-    all.map(|(url, settings)| Entry { url, settings }).collect()
+    all.map(|(url, settings)| ServerEntry { url, settings })
+        .collect()
 }
 
 /// Returns the last place for a table in `text` with at most `count` mirrors before it.

@@ -7,7 +7,7 @@ use clap::ValueEnum as _;
 
 use crate::engine::{DOCKER_SETTINGS, Engine, Mode, drop_in, name};
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::journal::Journal;
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::{containerd, docker, engine_in_use, podman, proxy_mode, report};
@@ -73,7 +73,7 @@ pub fn engines(survey: &HostInspector, skipped: &[Engine]) -> Vec<EngineReport> 
 }
 
 /// Whether this is the containerd that comes with docker, and never pulls.
-fn only_serves_docker(host: &Host, engine: Engine, plan: &Plan) -> bool {
+fn only_serves_docker(host: &HostFiles, engine: Engine, plan: &Plan) -> bool {
     engine == Engine::Containerd
         && plan.hosts_dir.is_some()
         && !plan.has_cri
@@ -132,7 +132,7 @@ fn summarize(survey: &HostInspector, engine: Engine, plan: Plan) -> EngineReport
 }
 
 /// Whether the host has the engine. A mounted host may show only its settings.
-fn is_installed(host: &Host, engine: Engine) -> bool {
+fn is_installed(host: &HostFiles, engine: Engine) -> bool {
     let (program, settings) = match engine {
         Engine::Containerd if containerd::is_bundled(host) => return true,
         Engine::Containerd => ("containerd", "/etc/containerd"),
@@ -148,7 +148,7 @@ fn is_installed(host: &Host, engine: Engine) -> bool {
 #[derive(Debug)]
 pub struct HostInspector {
     /// The host as it is on disk.
-    pub host: Host,
+    pub host: HostFiles,
     /// The address on which the node's proxy listens.
     pub proxy: SocketAddr,
     /// The file of the node's certificate authority, which need not exist.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{self, CONTAINERD_HOSTS_DIR, DEFAULT_HOSTS, Engine, HOSTS_FILE, MARK};
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::{hosts_file, revert};
 
 /// Holds one folder for each journal. It is outside the data folder, because the node's user may write there.
@@ -18,14 +18,14 @@ const FILE: &str = "undo.json";
 const PRIVATE: u32 = 0o600;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Record {
-    files: BTreeMap<PathBuf, Entry>,
+struct RecordedChanges {
+    files: BTreeMap<PathBuf, FileChange>,
     /// The folders that setup created.
     folders: BTreeSet<PathBuf>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Entry {
+struct FileChange {
     /// `None` if setup created the file.
     before: Option<String>,
     after: String,
@@ -33,26 +33,26 @@ struct Entry {
 
 /// The changes that setup made for one engine, or in the trust store.
 pub(crate) struct Journal<'a> {
-    host: &'a Host,
+    host: &'a HostFiles,
     folder: PathBuf,
-    record: Record,
+    record: RecordedChanges,
 }
 
 impl<'a> Journal<'a> {
     /// Opens the journal with this name, which need not exist.
-    pub(crate) fn named(host: &'a Host, name: &str) -> Result<Self, Finding> {
+    pub(crate) fn named(host: &'a HostFiles, name: &str) -> Result<Self, Finding> {
         Self::open(host, Path::new(JOURNALS).join(name))
     }
 
     /// Whether setup has changed files of the engine. Every user can tell.
-    pub(crate) fn exists(host: &Host, engine: Engine) -> bool {
+    pub(crate) fn exists(host: &HostFiles, engine: Engine) -> bool {
         host.has(Path::new(JOURNALS).join(engine::name(engine)))
             || host.has(engine::drop_in(engine))
     }
 
     /// Opens an engine's journal. With `hosts_dir`, it is in that folder.
     pub(crate) fn of_engine(
-        host: &'a Host,
+        host: &'a HostFiles,
         engine: Engine,
         hosts_dir: Option<&Path>,
     ) -> Result<Self, Finding> {
@@ -68,7 +68,7 @@ impl<'a> Journal<'a> {
         Ok(journal)
     }
 
-    fn open(host: &'a Host, folder: PathBuf) -> Result<Self, Finding> {
+    fn open(host: &'a HostFiles, folder: PathBuf) -> Result<Self, Finding> {
         let path = folder.join(FILE);
         let record = host
             .read(&path)?
@@ -91,7 +91,7 @@ impl<'a> Journal<'a> {
     fn adopt(&mut self, path: PathBuf) {
         let after = self.host.text(&path);
         if after.starts_with(MARK) {
-            self.record.files.entry(path).or_insert(Entry {
+            self.record.files.entry(path).or_insert(FileChange {
                 before: None,
                 after,
             });
@@ -99,7 +99,7 @@ impl<'a> Journal<'a> {
     }
 
     /// Returns the host without setup's changes. Files that somebody has edited since appear as they are.
-    pub(crate) fn original_host(&self) -> Host {
+    pub(crate) fn original_host(&self) -> HostFiles {
         let mut host = self.host.clone();
         for (path, entry) in &self.record.files {
             if self.host.text(path) == entry.after {
@@ -144,7 +144,7 @@ impl<'a> Journal<'a> {
                 self.host.locate(backup).display()
             );
         }
-        let entry = Entry {
+        let entry = FileChange {
             before,
             after: text.to_owned(),
         };

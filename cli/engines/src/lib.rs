@@ -2,7 +2,7 @@
 //!
 //! This crate is internal to dfnode and has no stable interface.
 //!
-//! Each engine's module reads the effective configuration from a [`Host`] and fills a [`Plan`]. [`apply`] carries plans
+//! Each engine's module reads the effective configuration from a [`HostFiles`] and fills a [`Plan`]. [`apply`] carries plans
 //! out through a journal. No engine is restarted, because that can stop containers.
 
 pub mod apply;
@@ -33,5 +33,5 @@ pub mod trust;
 mod variables;
 
 pub use finding::Finding;
-pub use host_files::Host;
+pub use host_files::HostFiles;
 pub use plan::Plan;

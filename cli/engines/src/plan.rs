@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::Mode;
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::test_pull::PullOutcome;
 
 /// The input of every engine's planner.
 pub(crate) struct PlanInput<'a> {
     /// The host without setup's earlier changes.
-    pub(crate) host: Host,
+    pub(crate) host: HostFiles,
     /// The address at which engines reach the node.
     pub(crate) proxy: SocketAddr,
     /// The file of the node's certificate authority.
@@ -122,7 +122,7 @@ impl Plan {
     }
 
     /// Adds a change.
-    pub(crate) fn needs(&mut self, host: &Host, change: Change) {
+    pub(crate) fn needs(&mut self, host: &HostFiles, change: Change) {
         if host.read_from_disk(&change.path).ok().flatten().as_ref() != Some(&change.text) {
             self.pending.push(self.changes.len());
         }
@@ -148,7 +148,7 @@ impl Plan {
     }
 
     /// Returns the socket of the engine's CRI service, if this process can see it.
-    pub fn cri_socket(&self, host: &Host) -> Option<PathBuf> {
+    pub fn cri_socket(&self, host: &HostFiles) -> Option<PathBuf> {
         let socket = self.socket.as_ref().filter(|_| self.has_cri)?;
         host.has(socket).then(|| host.locate(socket))
     }
@@ -185,7 +185,7 @@ impl Plan {
     }
 
     /// Records that the engine reads its settings only when it starts, and was not seen running.
-    pub(crate) fn needs_start(&mut self, host: &Host, command: &str) {
+    pub(crate) fn needs_start(&mut self, host: &HostFiles, command: &str) {
         let problem = if host.has("/proc/1") {
             format!("{} is not running", self.name)
         } else {

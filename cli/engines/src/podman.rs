@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use self::settings::{ENV, SYSTEM, Settings};
 use crate::engine::{self, Engine, Mode};
 use crate::finding::Finding;
-use crate::host_files::{Host, file_name};
+use crate::host_files::{HostFiles, file_name};
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 use crate::variables::Variables;
 use crate::{proxy_mode, registries_conf, trust};
@@ -45,7 +45,7 @@ pub(crate) fn plan(context: &PlanInput<'_>) -> Result<Plan, Finding> {
 }
 
 /// Returns the further folders of drop-ins for root, for all other users and for single ones, where these have any.
-fn user_groups(host: &Host) -> Vec<Vec<PathBuf>> {
+fn user_groups(host: &HostFiles) -> Vec<Vec<PathBuf>> {
     let [rootful, rootless] = ["containers.rootful.conf.d", "containers.rootless.conf.d"];
     let list = |folder: &Path, suffix| {
         let paths = SYSTEM.map(|root| host.list(Path::new(root).join(folder), suffix));
@@ -102,7 +102,7 @@ fn check_later_files(context: &PlanInput<'_>, plan: &mut Plan, wanted: &[String]
 }
 
 /// Reports a podman that is built to read its settings below its own prefix, as conda's is.
-fn check_prefix(host: &Host, plan: &mut Plan) {
+fn check_prefix(host: &HostFiles, plan: &mut Plan) {
     const DROP_INS: &str = "etc/containers/containers.conf.d";
     let Some(prefix) = host.program("podman").map(|program| program.join("../..")) else {
         return;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::host_files::{Host, file_name};
+use crate::host_files::{HostFiles, file_name};
 use crate::variables::Variables;
 
 /// The unit of times in `/proc`.
@@ -22,7 +22,7 @@ pub(crate) struct Process {
 
 impl Process {
     /// Returns the processes of a program, except those in containers that have their own network.
-    fn all(host: &Host, program: &str) -> Vec<Self> {
+    fn all(host: &HostFiles, program: &str) -> Vec<Self> {
         // Unlike `ns/net`, this file identifies the network namespace to every user.
         let network = |folder: &Path| {
             fs::metadata(host.locate(folder.join("net/dev")))
@@ -46,7 +46,7 @@ impl Process {
     }
 
     /// Returns only root's processes, because a daemon's arguments decide which files setup changes.
-    pub(crate) fn daemons(host: &Host, program: &str) -> impl Iterator<Item = Self> {
+    pub(crate) fn daemons(host: &HostFiles, program: &str) -> impl Iterator<Item = Self> {
         Self::all(host, program).into_iter().filter(|process| {
             let status = host.text(process.folder.join("status"));
             status.lines().any(|line| line.starts_with("Uid:\t0\t"))
@@ -54,20 +54,20 @@ impl Process {
     }
 
     /// Returns the running nodes.
-    pub(crate) fn nodes(host: &Host) -> impl Iterator<Item = Self> {
+    pub(crate) fn nodes(host: &HostFiles) -> impl Iterator<Item = Self> {
         let all = Self::all(host, "dfnode").into_iter();
         all.filter(|process| process.args.iter().any(|arg| arg == "run"))
     }
 
     /// Returns its environment, if this user may read it.
-    pub(crate) fn variables(&self, host: &Host) -> Option<Variables> {
+    pub(crate) fn variables(&self, host: &HostFiles) -> Option<Variables> {
         let path = self.folder.join("environ");
         let text = host.text(&path);
         (!text.is_empty()).then(|| Variables::of(text.split('\0'), &path))
     }
 
     /// Whether the file was changed after the process started.
-    pub(crate) fn predates(&self, host: &Host, path: &Path) -> bool {
+    pub(crate) fn predates(&self, host: &HostFiles, path: &Path) -> bool {
         let Ok(file) = fs::metadata(host.locate(path)) else {
             return false;
         };
@@ -76,7 +76,7 @@ impl Process {
     }
 
     /// Returns the start in milliseconds since 1970, rounded up.
-    fn started(&self, host: &Host) -> Option<i64> {
+    fn started(&self, host: &HostFiles) -> Option<i64> {
         let stat = host.text(self.folder.join("stat"));
         let ticks: i64 = stat
             .rsplit_once(')')?

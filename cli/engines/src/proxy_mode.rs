@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::{Engine, MARK, Mode, drop_in};
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
 use crate::process::{Process, flag};
 use crate::registries_conf;
 use crate::service_unit::Service;
-use crate::trust::{self, Store};
+use crate::trust::{self, TrustStore};
 use crate::variables::{VariableValue, Variables};
 
 /// Hosts that always bypass the proxy.
@@ -117,7 +117,7 @@ fn appended(old: &str, lines: &str) -> String {
 
 /// Returns the file that would still override a wanted variable after these lines are added.
 fn overriding_file(
-    host: &Host,
+    host: &HostFiles,
     service: &Service,
     files: &[(PathBuf, String)],
     wanted: &[String],
@@ -285,7 +285,7 @@ pub(crate) fn check_running(
         "after its files are changed"
     } else if plan.untrusted {
         "after the authority is installed"
-    } else if process.predates(host, &Store::of(host).path) {
+    } else if process.predates(host, &TrustStore::of(host).path) {
         "to load the node's certificate authority"
     } else {
         return;

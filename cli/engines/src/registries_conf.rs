@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use toml::{Table, Value};
 
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::hosts_file::is_loopback;
 use crate::plan::{AffectedPulls, Plan};
 
 const FILE: &str = "/etc/containers/registries.conf";
 
 /// Reports the registries and mirrors whose certificate the engine does not verify.
-pub(crate) fn check(host: &Host, plan: &mut Plan) {
+pub(crate) fn check(host: &HostFiles, plan: &mut Plan) {
     // A later file replaces all settings of a prefix.
     let mut by_prefix = BTreeMap::<String, (PathBuf, Vec<String>)>::new();
     for path in [vec![FILE.into()], host.list(format!("{FILE}.d"), ".conf")].concat() {

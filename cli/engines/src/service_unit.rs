@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::host_files::{Host, file_name};
+use crate::host_files::{HostFiles, file_name};
 use crate::variables::{Variables, lines, words};
 
 /// systemd's folders. A file hides those with the same name in earlier folders.
@@ -24,7 +24,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// Reads the unit, its drop-ins and their environment files.
-    pub(crate) fn load(host: &Host, name: &str) -> Self {
+    pub(crate) fn load(host: &HostFiles, name: &str) -> Self {
         let mut service = Self {
             name: name.to_owned(),
             ..Self::default()
@@ -71,7 +71,7 @@ impl Service {
         service
     }
 
-    fn read_script(&mut self, host: &Host) {
+    fn read_script(&mut self, host: &HostFiles) {
         let folder = if host.has("/sbin/openrc-run") {
             "/etc/conf.d"
         } else {
@@ -104,7 +104,7 @@ impl Service {
 }
 
 /// Returns the file of a service's unit.
-pub(crate) fn unit(host: &Host, name: &str) -> Option<PathBuf> {
+pub(crate) fn unit(host: &HostFiles, name: &str) -> Option<PathBuf> {
     FOLDERS
         .iter()
         .map(|folder| PathBuf::from(format!("{folder}/system/{name}.service")))
@@ -112,7 +112,7 @@ pub(crate) fn unit(host: &Host, name: &str) -> Option<PathBuf> {
 }
 
 /// Returns the drop-ins of a folder in the order in which systemd reads them.
-fn drop_ins(host: &Host, folder: &str) -> Vec<PathBuf> {
+fn drop_ins(host: &HostFiles, folder: &str) -> Vec<PathBuf> {
     let all = FOLDERS
         .iter()
         .flat_map(|base| host.list(Path::new(base).join(folder), ".conf"));
@@ -123,7 +123,7 @@ fn drop_ins(host: &Host, folder: &str) -> Vec<PathBuf> {
 }
 
 /// Returns a key's values with their files. An empty value discards the earlier ones.
-fn values<'a>(host: &Host, files: &'a [PathBuf], key: &str) -> Vec<(String, &'a Path)> {
+fn values<'a>(host: &HostFiles, files: &'a [PathBuf], key: &str) -> Vec<(String, &'a Path)> {
     let mut values = Vec::new();
     for path in files {
         for line in lines(&host.text(path)) {

@@ -15,7 +15,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A way to have an engine pull.
 #[derive(Debug)]
-pub enum Puller {
+pub enum PullMethod {
     /// `docker` or `podman`.
     Program(&'static str),
     /// The CRI service on this socket.
@@ -49,7 +49,7 @@ enum Step {
     Remove,
 }
 
-impl Puller {
+impl PullMethod {
     /// Pulls `image` and removes it.
     pub async fn test(&self, image: &str) -> PullOutcome {
         if let Err(error) = self.step(Step::Look, image).await {

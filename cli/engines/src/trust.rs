@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use crate::engine::{Engine, drop_in};
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::journal::Journal;
 use crate::plan::{AffectedPulls, Plan, PlanInput};
 
@@ -39,15 +39,15 @@ pub type IsOwn = fn(&[u8]) -> bool;
 
 /// A host's trust store.
 #[derive(Debug)]
-pub struct Store {
+pub struct TrustStore {
     /// Where the certificate belongs.
     pub(crate) path: PathBuf,
     update: Option<&'static str>,
 }
 
-impl Store {
+impl TrustStore {
     /// Finds the distribution's store, or else a folder that the engines read.
-    pub fn of(host: &Host) -> Self {
+    pub fn of(host: &HostFiles) -> Self {
         let known = STORES.into_iter().find(|(folder, update)| {
             host.has(folder) && (!host.is_local() || host.program(update).is_some())
         });
@@ -72,7 +72,7 @@ impl Store {
     ///
     /// # Errors
     /// If the store cannot be changed, or has another file of that name.
-    pub fn install(&self, host: &Host, pem: &str, is_own: IsOwn) -> anyhow::Result<()> {
+    pub fn install(&self, host: &HostFiles, pem: &str, is_own: IsOwn) -> anyhow::Result<()> {
         self.prepare(host, is_own)?;
         if host.text(&self.path) != pem {
             host.write(&self.path, pem, 0o644)?;
@@ -85,7 +85,7 @@ impl Store {
     ///
     /// # Errors
     /// If the store cannot be changed.
-    pub fn remove(&self, host: &Host, is_own: IsOwn) -> anyhow::Result<()> {
+    pub fn remove(&self, host: &HostFiles, is_own: IsOwn) -> anyhow::Result<()> {
         if !is_own(host.text(&self.path).as_bytes()) {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl Store {
         self.update(host)
     }
 
-    fn prepare(&self, host: &Host, is_own: IsOwn) -> anyhow::Result<()> {
+    fn prepare(&self, host: &HostFiles, is_own: IsOwn) -> anyhow::Result<()> {
         let path = self.path.display();
         ensure!(
             !host.has(&self.path) || is_own(host.text(&self.path).as_bytes()),
@@ -107,7 +107,7 @@ impl Store {
         Ok(())
     }
 
-    fn update(&self, host: &Host) -> anyhow::Result<()> {
+    fn update(&self, host: &HostFiles) -> anyhow::Result<()> {
         let Some(name) = self.update.filter(|_| host.is_local()) else {
             return Ok(());
         };
@@ -123,7 +123,7 @@ impl Store {
 }
 
 /// Whether engines that start on the host trust this certificate.
-pub fn is_trusted(host: &Host, pem: &str) -> bool {
+pub fn is_trusted(host: &HostFiles, pem: &str) -> bool {
     let compact = |text: &str| text.lines().map(str::trim).collect::<String>();
     let wanted = compact(pem);
     let files = GO_FOLDERS.iter().flat_map(|folder| host.list(folder, ""));
@@ -136,7 +136,7 @@ pub fn is_trusted(host: &Host, pem: &str) -> bool {
 /// Adds missing trust to a plan.
 pub(crate) fn check(context: &PlanInput<'_>, plan: &mut Plan) {
     let host = &context.host;
-    let store = Store::of(host);
+    let store = TrustStore::of(host);
     let installed = host.text(&store.path);
     let pem = match fs::read_to_string(context.certificate) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => installed.clone(),
@@ -156,20 +156,20 @@ pub(crate) fn check(context: &PlanInput<'_>, plan: &mut Plan) {
 }
 
 /// Installs a certificate for as long as an engine uses the proxy.
-pub(crate) fn add(host: &Host, pem: &str, is_own: IsOwn) -> anyhow::Result<()> {
-    let store = Store::of(host);
+pub(crate) fn add(host: &HostFiles, pem: &str, is_own: IsOwn) -> anyhow::Result<()> {
+    let store = TrustStore::of(host);
     store.prepare(host, is_own)?;
     Journal::named(host, JOURNAL)?.write(&store.path, pem)?;
     store.update(host)
 }
 
 /// Takes back [`add`], unless an engine still uses the proxy.
-pub(crate) fn remove_if_unused(host: &Host) -> anyhow::Result<()> {
+pub(crate) fn remove_if_unused(host: &HostFiles) -> anyhow::Result<()> {
     let is_used = Engine::value_variants()
         .iter()
         .any(|engine| host.has(drop_in(*engine)));
     if is_used || Journal::named(host, JOURNAL)?.undo()?.is_empty() {
         return Ok(());
     }
-    Store::of(host).update(host)
+    TrustStore::of(host).update(host)
 }

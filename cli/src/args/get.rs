@@ -83,7 +83,7 @@ pub(crate) struct GetArgs {
     pub(crate) share: WatchArgs,
 
     #[command(flatten)]
-    pub(crate) store: StoreArgs,
+    pub(crate) store: RemoteStoreArgs,
 
     #[command(flatten)]
     pub(crate) node: EmbeddedArgs,
@@ -142,7 +142,7 @@ pub(crate) struct WatchArgs {
 /// The options that override a vendor's usual variables and files.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Stores and hubs")]
-pub(crate) struct StoreArgs {
+pub(crate) struct RemoteStoreArgs {
     /// The store's or hub's server [default: `AWS_ENDPOINT_URL`, `HF_ENDPOINT` and their like, then the vendor's]
     #[arg(long, value_name = "URL", alias = "endpoint-url")]
     pub(crate) endpoint: Option<String>,
@@ -168,7 +168,7 @@ pub(crate) struct StoreArgs {
     pub(crate) key_file: Option<String>,
 }
 
-impl StoreArgs {
+impl RemoteStoreArgs {
     pub(crate) fn options(&self) -> Options {
         Options {
             endpoint: self.endpoint.clone(),

@@ -8,7 +8,7 @@ use dfnode_daemon::settings::DurationValue;
 use dfnode_source::share::Name;
 use glob::Pattern;
 
-use super::{DataDirArgs, NetrcArgs, ShareArgs, StoreArgs};
+use super::{DataDirArgs, NetrcArgs, RemoteStoreArgs, ShareArgs};
 use crate::value_parsers;
 
 /// The commands.
@@ -43,11 +43,11 @@ pub(crate) enum SteerCommand {
         common: SteerArgs,
     },
     /// Bring images, files or folders to hosts before they are needed
-    Preheat(Box<JobArgs>),
+    Preheat(Box<StartJobArgs>),
     /// Keep images, files or folders on hosts, also on those that join later
     Pin {
         #[command(flatten)]
-        job: Box<JobArgs>,
+        job: Box<StartJobArgs>,
 
         #[command(flatten)]
         pin: PinArgs,
@@ -126,7 +126,7 @@ pub(crate) struct PinArgs {
 #[command(next_help_heading = "Node")]
 pub(crate) struct SteerArgs {
     #[command(flatten)]
-    pub(crate) key: KeyArg,
+    pub(crate) key: AccessKeyArg,
 
     /// Print JSON
     #[arg(long)]
@@ -138,7 +138,7 @@ pub(crate) struct SteerArgs {
 
 /// The user's key.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct KeyArg {
+pub(crate) struct AccessKeyArg {
     /// The file of your key or token; the variable may also hold the token itself [default: none; root needs no key in a
     /// cluster without admin keys]
     #[arg(
@@ -153,7 +153,7 @@ pub(crate) struct KeyArg {
 /// Arguments of `dfnode preheat` and `pin`.
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
-pub(crate) struct JobArgs {
+pub(crate) struct StartJobArgs {
     /// Images as docker names them, and URLs of files or folders as `get` takes them
     #[arg(value_name = "IMAGE|URL", required = true)]
     pub(crate) names: Vec<String>,
@@ -212,7 +212,7 @@ pub(crate) struct JobArgs {
     pub(crate) every_zone: bool,
 
     #[command(flatten)]
-    pub(crate) store: StoreArgs,
+    pub(crate) store: RemoteStoreArgs,
 
     #[command(flatten)]
     pub(crate) common: SteerArgs,
@@ -237,7 +237,7 @@ pub(crate) struct ApplyArgs {
     pub(crate) check: bool,
 
     #[command(flatten)]
-    pub(crate) key: KeyArg,
+    pub(crate) key: AccessKeyArg,
 
     #[command(flatten)]
     pub(crate) data_dir: DataDirArgs,

@@ -21,7 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{jobs, located, login_for_tag, progress};
-use crate::args::{ApplyArgs, JobArgs};
+use crate::args::{ApplyArgs, StartJobArgs};
 use crate::client::{self, DaemonClient};
 use crate::exit::{Exit, ExitError};
 use crate::{print, signals};
@@ -47,16 +47,16 @@ const SECRET_INTERVAL: Duration = Duration::from_secs(1);
 struct Applier<'a> {
     args: &'a ApplyArgs,
     request: Apply,
-    pins: &'a [JobArgs],
+    pins: &'a [StartJobArgs],
     /// The last start of each pin, by its position.
-    starts: BTreeMap<usize, PinStart>,
+    starts: BTreeMap<usize, PinAttempts>,
     /// The starts under way. Each gives its position, and a line for the user.
     running: FuturesUnordered<LocalBoxFuture<'a, (usize, Result<String, String>)>>,
     turns: &'a Semaphore,
 }
 
 #[derive(Default)]
-struct PinStart {
+struct PinAttempts {
     count: u32,
     /// `None` while it runs.
     ended: Option<Instant>,
@@ -255,7 +255,11 @@ async fn secret_changed() {
 }
 
 /// Starts a pin, and returns the line for the user.
-async fn start(args: &ApplyArgs, pin: &JobArgs, wish: StartWishedPin) -> Result<String, String> {
+async fn start(
+    args: &ApplyArgs,
+    pin: &StartJobArgs,
+    wish: StartWishedPin,
+) -> Result<String, String> {
     let starting = async {
         let steer = DaemonClient::new(&args.data_dir, &args.key, false).await?;
         let wrap = |job| StartWishedPin {
@@ -280,7 +284,7 @@ async fn start(args: &ApplyArgs, pin: &JobArgs, wish: StartWishedPin) -> Result<
 }
 
 /// The name of a pin, without a login or a query.
-fn name_of(pin: &JobArgs) -> String {
+fn name_of(pin: &StartJobArgs) -> String {
     let target = pin.names.concat().parse::<Target>();
     target.map_or_default(|it| it.to_string())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_base::backoff::Backoff;
 use dfnode_cluster::jobs::{Has, HasReply};
 use dfnode_content::Target;
-use dfnode_content::image::StoredLogin;
+use dfnode_content::image::LoginSearchResult;
 use tokio::time::sleep;
 
 use super::logins::with_advice;
@@ -79,15 +79,18 @@ pub(super) async fn command(
 /// `found` keeps the user's login, because finding it may run a helper.
 async fn ask(
     name: &str,
-    found: &mut Option<StoredLogin>,
+    found: &mut Option<LoginSearchResult>,
     is_offline: bool,
     common: &SteerArgs,
 ) -> Result<HasReply, ExitError> {
-    let (steer, none) = (DaemonClient::of(common).await?, StoredLogin::default());
+    let (steer, none) = (
+        DaemonClient::of(common).await?,
+        LoginSearchResult::default(),
+    );
     let stored = match name.parse() {
         Ok(Target::Image(image)) if steer.check_trust().is_ok() => match found {
             Some(stored) => &*stored,
-            None => &*found.insert(StoredLogin::find(&image).await),
+            None => &*found.insert(LoginSearchResult::find(&image).await),
         },
         Ok(_) | Err(_) => &none,
     };

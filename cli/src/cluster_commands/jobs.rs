@@ -10,14 +10,14 @@ use dfnode_node::ops::{Operation, StaleResolution};
 use super::format::{table_or, time};
 use super::logins::Logins;
 use super::{located, progress, share};
-use crate::args::{JobArgs, JobsArgs, PinArgs};
+use crate::args::{JobsArgs, PinArgs, StartJobArgs};
 use crate::client::{DaemonClient, warn_of_old_hosts};
 use crate::exit::{Exit, ExitError};
 use crate::node_commands::view::size;
 use crate::print;
 
 /// The request for a preheat, or a pin, without credentials.
-pub(super) fn request(args: &JobArgs, pin: Option<PinArgs>) -> StartJob {
+pub(super) fn request(args: &StartJobArgs, pin: Option<PinArgs>) -> StartJob {
     let patterns = |all: &[glob::Pattern]| all.iter().map(ToString::to_string).collect();
     StartJob {
         names: args.names.clone(),
@@ -43,7 +43,7 @@ pub(super) fn request(args: &JobArgs, pin: Option<PinArgs>) -> StartJob {
 /// Starts the job `bare` with this user's credentials, by the command that `wrap` makes of it.
 pub(super) async fn submit<C>(
     steer: &DaemonClient,
-    args: &JobArgs,
+    args: &StartJobArgs,
     bare: &StartJob,
     wrap: impl Fn(StartJob) -> C,
 ) -> Result<(JobView, Logins), ExitError>
@@ -88,7 +88,7 @@ where
 }
 
 /// Starts a preheat or a pin.
-pub(super) async fn start(args: &JobArgs, pin: Option<PinArgs>) -> Result<Exit, ExitError> {
+pub(super) async fn start(args: &StartJobArgs, pin: Option<PinArgs>) -> Result<Exit, ExitError> {
     let steer = DaemonClient::of(&args.common).await?;
     let bare = request(args, pin);
     let (job, logins) = submit::<StartJob>(&steer, args, &bare, |job| job).await?;

@@ -6,13 +6,13 @@ use std::path::Path;
 use anyhow::anyhow;
 use dfnode_base::locality::is_name_of_host;
 use dfnode_cluster::Error;
-use dfnode_cluster::jobs::AuthorizedName;
+use dfnode_cluster::jobs::NameWithCredential;
 use dfnode_content::Target;
-use dfnode_content::image::{ImageName, RegistryLogin, StoredLogin};
+use dfnode_content::image::{ImageName, LoginSearchResult, RegistryLogin};
 use dfnode_node::get::GetError;
 use url::Url;
 
-use crate::args::JobArgs;
+use crate::args::StartJobArgs;
 use crate::client::DaemonClient;
 use crate::exit::{Exit, ExitError};
 use crate::get::request::preparer::{ReadyRequest, quoted};
@@ -20,17 +20,17 @@ use crate::{get, print, value_parsers};
 
 /// The credentials, by the names as they were typed.
 pub(super) struct Logins {
-    images: BTreeMap<String, (ImageName, StoredLogin)>,
+    images: BTreeMap<String, (ImageName, LoginSearchResult)>,
     urls: BTreeMap<String, ReadyRequest>,
 }
 
 impl Logins {
-    pub(super) async fn find(args: &JobArgs) -> Result<Self, ExitError> {
+    pub(super) async fn find(args: &StartJobArgs) -> Result<Self, ExitError> {
         let (mut images, mut names, mut urls) = (BTreeMap::new(), Vec::new(), Vec::new());
         for name in &args.names {
             let target: Target = name.parse().map_err(|error| no_target(name, error))?;
             if let Target::Image(image) = target {
-                let login = StoredLogin::find(&image).await;
+                let login = LoginSearchResult::find(&image).await;
                 images.insert(name.clone(), (image, login));
             } else {
                 // The name of a shared image is no URL.
@@ -45,13 +45,17 @@ impl Logins {
         Ok(Self { images, urls })
     }
 
-    pub(super) fn prepared(&self) -> BTreeMap<String, AuthorizedName> {
+    pub(super) fn prepared(&self) -> BTreeMap<String, NameWithCredential> {
         let images = self.images.iter();
-        let images =
-            images.map(|(name, (_, it))| (name.clone(), AuthorizedName::Image(it.login.clone())));
+        let images = images
+            .map(|(name, (_, it))| (name.clone(), NameWithCredential::Image(it.login.clone())));
         let urls = self.urls.iter();
-        let urls =
-            urls.map(|(name, it)| (name.clone(), AuthorizedName::Url(it.request.clone().into())));
+        let urls = urls.map(|(name, it)| {
+            (
+                name.clone(),
+                NameWithCredential::Url(it.request.clone().into()),
+            )
+        });
         images.chain(urls).collect()
     }
 
@@ -126,7 +130,7 @@ impl Logins {
 }
 
 /// Adds to a registry's refusal which login was used, or why none. Some registries call a private image missing.
-pub(super) fn with_advice(failure: ExitError, stored: &StoredLogin) -> ExitError {
+pub(super) fn with_advice(failure: ExitError, stored: &LoginSearchResult) -> ExitError {
     let (is_relevant, for_files) = match failure.error.downcast_ref() {
         Some(Error::Source(_, GetError::SourceRefused { .. })) => (true, ""),
         Some(Error::Source(_, GetError::NotFound)) => (

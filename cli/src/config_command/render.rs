@@ -7,7 +7,9 @@ use dfnode_base::redact;
 use dfnode_daemon::settings::{NodeArgs, keys};
 use toml::{Table, Value};
 
-use crate::config::{SchemeProxy, SettingOrigin, Settings, Upstream, table_of, without_login};
+use crate::config::{
+    SchemeProxy, SettingOrigin, Settings, UpstreamProxies, table_of, without_login,
+};
 use crate::exit::ExitError;
 
 /// Values are padded to this width to align the origins.
@@ -40,7 +42,7 @@ pub(crate) fn render(settings: &Settings, defaults: &NodeArgs) -> Result<String,
             },
         }
     }
-    upstream(&mut text, &Upstream::of(settings));
+    upstream(&mut text, &UpstreamProxies::of(settings));
     if let Some(Value::Table(get)) = values.get("get") {
         part(&mut text, get, settings.origin("get"));
     }
@@ -66,7 +68,7 @@ fn without_secrets(mut values: NodeArgs) -> NodeArgs {
 }
 
 /// Adds the routes in effect. They are comments, because no key can hold a proxy for one scheme.
-fn upstream(text: &mut String, upstream: &Upstream) {
+fn upstream(text: &mut String, upstream: &UpstreamProxies) {
     text.push_str("\n# How sources and registries are reached:\n");
     for (scheme, choice) in [("http", &upstream.http), ("https", &upstream.https)] {
         let route = match choice {

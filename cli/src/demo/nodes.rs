@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 use url::Url;
 
-use crate::args::{DataDirArgs, KeyArg};
+use crate::args::{AccessKeyArg, DataDirArgs};
 use crate::client::DaemonClient;
 use crate::exit::{Exit, ExitError};
 use crate::find_node::DataDir;
@@ -123,8 +123,12 @@ impl Nodes {
     /// Makes an operator's token.
     pub(super) async fn grant_token(&self) -> Result<String, ExitError> {
         let data = Some(self.all[0].data_dir.folder().to_owned());
-        let steer =
-            DaemonClient::new(&DataDirArgs { data }, &KeyArg { access_key: None }, false).await?;
+        let steer = DaemonClient::new(
+            &DataDirArgs { data },
+            &AccessKeyArg { access_key: None },
+            false,
+        )
+        .await?;
         let request = GrantRole {
             name: "demo".to_owned(),
             role: Role::Operator,

@@ -6,7 +6,7 @@ use url::form_urlencoded::Serializer;
 
 use super::command_line::CommandLine;
 use super::flags::FLAGS;
-use crate::args::StoreArgs;
+use crate::args::RemoteStoreArgs;
 use crate::exit::ExitError;
 
 /// The beginnings of those flags, and the schemes that each is for.
@@ -18,7 +18,7 @@ const KINDS: [(&str, &[&str]); 4] = [
 ];
 
 /// Translates the flags that are for the scheme of `url`.
-pub(super) fn arguments(line: &CommandLine, url: &Url) -> Result<StoreArgs, ExitError> {
+pub(super) fn arguments(line: &CommandLine, url: &Url) -> Result<RemoteStoreArgs, ExitError> {
     let get = |flags: &[&'static str]| {
         let mut own = flags.iter().filter(|flag| is_for(flag, url) == Some(true));
         own.find_map(|flag| line.last(flag)).map(str::to_owned)
@@ -49,13 +49,13 @@ pub(super) fn arguments(line: &CommandLine, url: &Url) -> Result<StoreArgs, Exit
     // Azure's key id is the account, which implies the endpoint.
     let account = get(&["--storage-access-key-id"]).filter(|_| url.scheme() == "abs");
     let of_account = account.map(|account| format!("{account}.blob.core.windows.net"));
-    Ok(StoreArgs {
+    Ok(RemoteStoreArgs {
         endpoint: get(&["--storage-endpoint", "--hf-base-url", "--ms-base-url"]).or(of_account),
         region: get(&["--storage-region"]),
         revision: get(&["--hf-revision", "--ms-revision"]),
         auth: key.or(bearer).or(delegation),
         key_file: get(&["--storage-credential-path"]),
-        ..StoreArgs::default()
+        ..RemoteStoreArgs::default()
     })
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use dfnode_engines::engine::{self, Engine, Mode};
 use dfnode_engines::inspect::{self, EngineReport, HostInspector};
-use dfnode_engines::test_pull::{PullOutcome, Puller};
+use dfnode_engines::test_pull::{PullMethod, PullOutcome};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use futures::future::join_all;
 
@@ -148,18 +148,23 @@ fn findings(report: &EngineReport, install: &str) -> impl Iterator<Item = Check>
     })
 }
 
-fn puller(report: &EngineReport) -> Option<Puller> {
+fn puller(report: &EngineReport) -> Option<PullMethod> {
     Some(match report.engine {
-        Engine::Docker | Engine::Podman => Puller::Program(engine::name(report.engine)),
-        Engine::Containerd if !report.has_cri => Puller::Ctr {
+        Engine::Docker | Engine::Podman => PullMethod::Program(engine::name(report.engine)),
+        Engine::Containerd if !report.has_cri => PullMethod::Ctr {
             socket: report.socket.clone()?,
             hosts_dir: report.hosts_dir.clone()?,
         },
-        Engine::Containerd | Engine::Crio => Puller::Cri(report.socket.clone()?),
+        Engine::Containerd | Engine::Crio => PullMethod::Cri(report.socket.clone()?),
     })
 }
 
-fn describe(report: &EngineReport, puller: &Puller, image: &str, outcome: PullOutcome) -> Check {
+fn describe(
+    report: &EngineReport,
+    puller: &PullMethod,
+    image: &str,
+    outcome: PullOutcome,
+) -> Check {
     let (name, pull) = (&report.name, puller.describe());
     match outcome {
         PullOutcome::Pulled => {

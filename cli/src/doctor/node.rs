@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_cluster::problems::platform;
-use dfnode_daemon::settings::StatusAddr;
+use dfnode_daemon::settings::ListenAddrOrOff;
 use dfnode_engines::inspect::reachable;
 use dfnode_node::checkup::Checkup;
 use dfnode_node::control::{Client, ClientError};
@@ -27,7 +27,7 @@ use super::report::{Check, list};
 use crate::args::DoctorArgs;
 use crate::config::{SYSTEM_DATA, Settings};
 use crate::exit::ExitError;
-use crate::find_node::{DataDir, NodeSearch};
+use crate::find_node::{DataDir, SearchScope};
 use crate::problems;
 
 const TOPIC: &str = "node";
@@ -89,7 +89,7 @@ impl ExaminedNode {
         };
         // `faults` has the mistakes of the file.
         let search =
-            NodeSearch::of(typed, args.config.as_deref()).unwrap_or(NodeSearch::Usual(None));
+            SearchScope::of(typed, args.config.as_deref()).unwrap_or(SearchScope::Usual(None));
         let process = match search.find().await {
             Ok((data_dir, client)) => {
                 subject.data = data_dir.folder().to_owned();
@@ -150,8 +150,8 @@ impl ExaminedNode {
             .and_then(|settings| settings.values.proxy);
         let addr = match (self.checkup(), configured) {
             (Some(checkup), _) => checkup.proxy.as_ref()?.addr,
-            (None, Some(StatusAddr::Off)) => return None,
-            (None, Some(StatusAddr::At(addr))) => addr,
+            (None, Some(ListenAddrOrOff::Off)) => return None,
+            (None, Some(ListenAddrOrOff::At(addr))) => addr,
             (None, None) => DEFAULT_PROXY,
         };
         Some(reachable(addr))

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use dfnode_engines::{Host, trust};
+use dfnode_engines::{HostFiles, trust};
 use dfnode_node::ambient;
 use dfnode_proxy::{Ca, CaError};
 use x509_parser::pem::parse_x509_pem;
@@ -84,7 +84,7 @@ pub(super) fn install_step(subject: &ExaminedNode) -> String {
 }
 
 fn is_trusted(pem: &str) -> bool {
-    trust::is_trusted(&Host::new(Path::new("/"), print::note), pem)
+    trust::is_trusted(&HostFiles::new(Path::new("/"), print::note), pem)
 }
 
 /// Returns the certificate in the data folder, after checking it against the key if this user can read that.

@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use crate::args::EmbeddedArgs;
 use crate::config::{DEFAULT_PATH, SettingOrigin, absolute, fallback_folders};
 use crate::exit::ExitError;
-use crate::get::node::embedded::{Embedded, EmbeddedConfig, EmbeddedError};
+use crate::get::node::embedded::{EmbeddedConfig, EmbeddedError, EmbeddedNode};
 use crate::{print, signals};
 
 /// It holds the address of the proxy, which must stay when another task takes over.
@@ -40,14 +40,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A task's use of its job's node.
-pub(super) struct OwnNode {
+pub(super) struct SharedNodeGuard {
     plan: Box<EmbeddedConfig>,
     lock: File,
     /// The node, if this task runs it.
-    running: Option<Box<(Embedded, Proxy)>>,
+    running: Option<Box<(EmbeddedNode, Proxy)>>,
 }
 
-impl OwnNode {
+impl SharedNodeGuard {
     /// Returns when the node is ready for downloads, or with `None` if there is no cluster to join.
     pub(super) async fn start(args: &EmbeddedArgs) -> Result<Option<Self>, ExitError> {
         let mut plan = Box::new(EmbeddedConfig::new(args)?);
@@ -199,7 +199,7 @@ impl OwnNode {
     /// Listens at the address that this task's program knows, or else at that of the other tasks.
     async fn start_proxy(
         &self,
-        node: &Embedded,
+        node: &EmbeddedNode,
         known: Option<SocketAddr>,
     ) -> Result<Proxy, ExitError> {
         let file = self.folder().join(LOCK_FILE);
@@ -220,7 +220,7 @@ impl OwnNode {
             return Ok(());
         }
         let embedded =
-            match Box::pin(Embedded::start_in(self.folder().to_owned(), &self.plan)).await {
+            match Box::pin(EmbeddedNode::start_in(self.folder().to_owned(), &self.plan)).await {
                 Ok(embedded) => embedded,
                 Err(EmbeddedError::Busy) => return Ok(()),
                 Err(EmbeddedError::Unusable(failure) | EmbeddedError::Failed(failure)) => {

@@ -12,9 +12,9 @@ use url::Url;
 use super::node::NodeFinder;
 use super::node::idle_connections::IdleConnections;
 use super::packs::failures::FailedPacks;
-use super::progress::Progress;
+use super::progress::ProgressDisplay;
 use super::request::preparer::{ReadyRequest, RequestPreparer};
-use crate::args::{EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
+use crate::args::{EmbeddedArgs, GetArgs, GetOptions, RemoteStoreArgs};
 use crate::exit::{Exit, ExitError};
 use crate::{config, print};
 
@@ -39,7 +39,7 @@ pub(super) struct CommandContext {
 
 impl CommandContext {
     pub(super) fn new(
-        store: &StoreArgs,
+        store: &RemoteStoreArgs,
         node: &EmbeddedArgs,
         options: &GetOptions,
     ) -> Result<Self, ExitError> {
@@ -87,7 +87,7 @@ impl CommandContext {
     pub(super) async fn end(
         self,
         options: &GetOptions,
-        progress: &Progress,
+        progress: &ProgressDisplay,
         url: &Url,
         failure: Option<&ExitError>,
     ) {

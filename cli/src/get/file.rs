@@ -1,13 +1,13 @@
 //! Downloads one file.
 
 use dfnode_content::safe_output_path::Destination;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use url::Url;
 
 use super::checksums::location::ChecksumLocation;
 use super::context::{CommandContext, options};
 use super::output::{self, is_stdout};
-use super::progress::Progress;
+use super::progress::ProgressDisplay;
 use super::report::Report;
 use super::request;
 use super::session::Session;
@@ -21,7 +21,7 @@ pub(super) async fn one_file(
     args: &GetArgs,
     url: &Url,
     destination: &Destination,
-    base: Option<Address>,
+    base: Option<DigestAddress>,
 ) -> Result<Exit, ExitError> {
     let options = options(args)?;
     let request = request::after(request::build(args, &options, url)?, base);
@@ -40,7 +40,7 @@ pub(super) async fn one_file(
         )));
     }
     let (quiet, json) = (options.quiet == Some(true), options.json == Some(true));
-    let progress = Progress::new(quiet || json, url, &path);
+    let progress = ProgressDisplay::new(quiet || json, url, &path);
     let mut session = Session::new(&shared, request, &path, progress);
     (session.sums, session.checksum) = (sums, args.checksum().cloned());
     let outcome = interruptible(&shared.stop, session.run_alone(destination)).await;

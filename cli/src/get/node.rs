@@ -20,21 +20,21 @@ use dfnode_node::ambient::Clock;
 use dfnode_node::control::{Client, ClientError, RemoteDownload, RemoteError};
 use dfnode_node::get::{Caller, Download, Fetch, GetError, GetEvent, Role, WaitReasonCell};
 use dfnode_node::ops::{
-    Inspect, ListFolder, OpError, Operation, Principal, Recall, RenewAccess, ReportBatch,
-    ShowReason, ShowUpstreamHub, TakesPacks,
+    InspectFile, ListFolder, OpError, Operation, Principal, RenewHubAccess, ReportBatch,
+    ResolveStale, ShowReason, ShowUpstreamHub, TakesPacks,
 };
 use dfnode_node::{Handle, service_user, trusted_path};
 use dfnode_source::is_web;
-use dfnode_store::outside::Descriptor;
+use dfnode_store::outside::UntrustedFd;
 use rustix::fs::{Access, access};
 use tokio::time::{sleep, timeout};
 
-use self::embedded::{Embedded, EmbeddedError, cluster_flags};
+use self::embedded::{EmbeddedError, EmbeddedNode, cluster_flags};
 use self::idle_connections::IdleConnections;
 use crate::args::EmbeddedArgs;
 use crate::config::temporary_folders;
 use crate::exit::{Exit, ExitError};
-use crate::find_node::{DataDir, NodeSearch, connect_if_trusted};
+use crate::find_node::{DataDir, SearchScope, connect_if_trusted};
 
 /// The retry interval while a node is starting or stopping.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct NodeFinder {
     args: EmbeddedArgs,
-    embedded: Option<Embedded>,
+    embedded: Option<EmbeddedNode>,
     /// Another user's daemon began the last download.
     had_daemon: bool,
     /// The folder of the running node that began the last download.
@@ -63,7 +63,7 @@ pub(super) struct NodeFinder {
 }
 
 /// Something to ask of whichever node there is.
-pub(super) trait NodeRequest: Sync {
+pub(super) trait NodeCall: Sync {
     type Reply: Send;
 
     /// The request whose credentials the node gets.
@@ -81,7 +81,7 @@ pub(super) trait NodeRequest: Sync {
     ) -> impl Future<Output = Result<Self::Reply, ClientError>> + Send;
 }
 
-impl NodeRequest for Fetch {
+impl NodeCall for Fetch {
     type Reply = ActiveDownload;
 
     fn request(&self) -> &Fetch {
@@ -106,10 +106,10 @@ impl NodeRequest for Fetch {
     }
 }
 
-/// Implements [`NodeRequest`] for operations that have a `request`.
+/// Implements [`NodeCall`] for operations that have a `request`.
 macro_rules! node_requests {
     ($($operation:ty),*) => {$(
-        impl NodeRequest for $operation {
+        impl NodeCall for $operation {
             type Reply = Result<<Self as Operation>::Reply, OpError>;
 
             fn request(&self) -> &Fetch {
@@ -128,10 +128,10 @@ macro_rules! node_requests {
 }
 
 node_requests!(
-    Inspect,
+    InspectFile,
     ListFolder,
-    Recall,
-    RenewAccess,
+    ResolveStale,
+    RenewHubAccess,
     ReportBatch,
     ShowReason,
     ShowUpstreamHub,
@@ -181,7 +181,7 @@ impl NodeFinder {
     /// # Errors
     ///
     /// If no node is running and none can be started.
-    pub(super) async fn run<E: NodeRequest>(
+    pub(super) async fn run<E: NodeCall>(
         &mut self,
         node_request: &E,
     ) -> Result<E::Reply, ExitError> {
@@ -233,7 +233,7 @@ impl NodeFinder {
                         sleep(RETRY_INTERVAL).await;
                         continue;
                     }
-                    match Embedded::start(&self.args).await {
+                    match EmbeddedNode::start(&self.args).await {
                         Ok(embedded) => {
                             self.embedded = Some(embedded);
                             attempts += 1;
@@ -261,14 +261,14 @@ impl NodeFinder {
             return Err(failure);
         }
         // The process may be on another host that shares the folder over a network file system.
-        self.embedded = Some(Embedded::start_elsewhere(&self.args, failure).await?);
+        self.embedded = Some(EmbeddedNode::start_elsewhere(&self.args, failure).await?);
         let reply = self.run_embedded(node_request).await?;
         reply.ok_or_else(|| GetError::Cancelled.into())
     }
 
     /// Runs `node_request` on the node that has served the last one. It neither waits for a node nor starts one, and may be
     /// cancelled.
-    pub(super) async fn tell<E: NodeRequest>(&self, node_request: &E) -> Option<E::Reply> {
+    pub(super) async fn tell<E: NodeCall>(&self, node_request: &E) -> Option<E::Reply> {
         if let Some(embedded) = &self.embedded {
             let uid = rustix::process::getuid().as_raw();
             let reply = node_request.in_process(embedded.handle(), Caller { uid });
@@ -290,7 +290,7 @@ impl NodeFinder {
     ///
     /// If another user may have planted the socket, a request with credentials is refused: naming a folder implies
     /// trust for a download, but not for credentials. No connection is kept from then on, as it would skip this check.
-    async fn ask<E: NodeRequest>(
+    async fn ask<E: NodeCall>(
         &mut self,
         data_dir: &DataDir,
         client: Client,
@@ -318,9 +318,9 @@ impl NodeFinder {
         {
             return Ok(Ok((data_dir.clone(), client)));
         }
-        let search = NodeSearch::of(self.args.data.as_deref(), self.args.config.as_deref())?;
+        let search = SearchScope::of(self.args.data.as_deref(), self.args.config.as_deref())?;
         let found = search.find().await;
-        if found.is_err() && self.args.data.is_none() && matches!(search, NodeSearch::Named(_)) {
+        if found.is_err() && self.args.data.is_none() && matches!(search, SearchScope::Named(_)) {
             // If the folder cannot be used, another download has started its node in a temporary one.
             for data_dir in temporary_folders().map(DataDir::new) {
                 if let Ok(client) = connect_if_trusted(&data_dir).await
@@ -355,11 +355,11 @@ impl NodeFinder {
     }
 
     /// The node in this process, if there is one.
-    pub(super) fn into_embedded(self) -> Option<Embedded> {
+    pub(super) fn into_embedded(self) -> Option<EmbeddedNode> {
         self.embedded
     }
 
-    async fn run_embedded<E: NodeRequest>(
+    async fn run_embedded<E: NodeCall>(
         &mut self,
         node_request: &E,
     ) -> Result<Option<E::Reply>, ExitError> {
@@ -488,7 +488,7 @@ impl ActiveDownload {
     }
 }
 
-fn duplicate(file: &File) -> Option<Descriptor> {
+fn duplicate(file: &File) -> Option<UntrustedFd> {
     Some(OwnedFd::from(file.try_clone().ok()?).into())
 }
 

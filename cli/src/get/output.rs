@@ -39,10 +39,10 @@ use tokio_util::sync::CancellationToken;
 use common::QUICK_BYTES;
 pub(super) use common::folder_of;
 use draft::Draft;
-use interrupted_draft::Leftover;
+use interrupted_draft::InterruptedDraft;
 use lock::MAX_UNLOCKED_BYTES;
 pub(super) use lock::{Lock, LockOutcome, Waiter};
-pub(super) use pipe_reader::PipeReader;
+pub(super) use pipe_reader::PipeFromNode;
 pub(super) use stale_drafts::remove_strays;
 use stream::{Stream, StreamError};
 
@@ -81,7 +81,7 @@ pub(super) struct Output {
     /// Whether an old file gives way during the download, if the disk cannot hold both and the cache has no room.
     pub(super) may_truncate: bool,
     /// The verified draft in which the next start goes on.
-    leftover: Option<Leftover>,
+    leftover: Option<InterruptedDraft>,
     /// Keeps `path` valid. It comes after `sink`, whose draft uses that path when it is dropped.
     held: Option<HeldPath>,
 }
@@ -95,7 +95,7 @@ enum Sink {
     File(Option<Draft>),
     Stream(Box<Stream>),
     /// The small files of a shared folder.
-    Pack(Box<Unpacker>, Option<PipeReader>),
+    Pack(Box<Unpacker>, Option<PipeFromNode>),
 }
 
 impl Output {
@@ -240,7 +240,7 @@ impl Output {
                 Ok(())
             }
             Sink::Pack(unpacker, pipe) => {
-                *pipe = PipeReader::of(&started.file, 0);
+                *pipe = PipeFromNode::of(&started.file, 0);
                 unpacker.start(Arc::clone(&started.file.0));
                 Ok(())
             }
@@ -272,7 +272,7 @@ impl Output {
     }
 
     /// Takes the draft that the node has written in an earlier attempt, if it has a name.
-    pub(super) fn take_leftover(&mut self) -> Option<Leftover> {
+    pub(super) fn take_leftover(&mut self) -> Option<InterruptedDraft> {
         let Sink::File(draft) = &mut self.sink else {
             return None;
         };
@@ -283,7 +283,7 @@ impl Output {
     }
 
     /// Has the next start go on in `leftover`.
-    pub(super) fn resume_in(&mut self, leftover: Leftover) {
+    pub(super) fn resume_in(&mut self, leftover: InterruptedDraft) {
         self.leftover = Some(leftover);
     }
 

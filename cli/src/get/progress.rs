@@ -42,8 +42,8 @@ const MAX_NAME_COLUMNS: usize = 60;
 
 /// The progress display. The default shows nothing.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
-    display: Option<Arc<Mutex<Display>>>,
+pub(super) struct ProgressDisplay {
+    display: Option<Arc<Mutex<DisplayState>>>,
     timer: Option<AbortOnDropHandle<()>>,
     /// Set if this is one file of several: the progress that it has already added to their total.
     part: Option<Mutex<GetProgress>>,
@@ -52,7 +52,7 @@ pub(super) struct Progress {
 }
 
 #[derive(Debug)]
-struct Display {
+struct DisplayState {
     name: String,
     /// The name without the count of files.
     bare_name: String,
@@ -68,13 +68,13 @@ struct Display {
     line_period: Duration,
 }
 
-impl Progress {
+impl ProgressDisplay {
     /// Starts the display for a download of `url` to `path`, unless `quiet`.
     pub(super) fn new(quiet: bool, url: &Url, path: &Path) -> Self {
         if quiet {
             return Self::default();
         }
-        let display = Some(Arc::new(Mutex::new(Display::new(url, path))));
+        let display = Some(Arc::new(Mutex::new(DisplayState::new(url, path))));
         let shared = Self {
             display: display.clone(),
             ..Self::default()
@@ -239,14 +239,14 @@ impl Progress {
         });
     }
 
-    fn with(&self, change: impl FnOnce(&mut Display)) {
+    fn with(&self, change: impl FnOnce(&mut DisplayState)) {
         if let Some(display) = &self.display {
             change(&mut display.lock());
         }
     }
 }
 
-impl Display {
+impl DisplayState {
     fn new(url: &Url, path: &Path) -> Self {
         let (is_stdout, now) = (output::is_stdout(path), Clock::now());
         let in_url = default_name::of(url);
@@ -310,14 +310,14 @@ mod tests {
 
     #[test]
     fn files_in_packs_do_not_wait_for_the_node() {
-        let display = Display::new(&"s3://bucket/".parse().unwrap(), Path::new("all"));
-        let progress = Progress {
+        let display = DisplayState::new(&"s3://bucket/".parse().unwrap(), Path::new("all"));
+        let progress = ProgressDisplay {
             display: Some(Arc::new(Mutex::new(display))),
-            ..Progress::default()
+            ..ProgressDisplay::default()
         };
         for step in [
-            |it: &Progress| it.show_total(None),
-            |it: &Progress| it.show_count(1, 2, false),
+            |it: &ProgressDisplay| it.show_total(None),
+            |it: &ProgressDisplay| it.show_count(1, 2, false),
         ] {
             progress.waits_for_node();
             step(&progress);

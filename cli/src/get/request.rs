@@ -13,11 +13,11 @@ use dfnode_node::traces::TraceParent;
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::is_web;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use url::Url;
 
 use self::netrc::Login;
-use crate::args::{GetArgs, GetOptions, NetrcArgs, StoreArgs};
+use crate::args::{GetArgs, GetOptions, NetrcArgs, RemoteStoreArgs};
 use crate::checksum::Checksum;
 use crate::config::certificates;
 use crate::exit::{Exit, ExitError};
@@ -56,7 +56,7 @@ pub(super) fn for_url(template: &Fetch, netrc: &NetrcArgs, url: &Url) -> Result<
 }
 
 /// Returns `request` as that for the successor of the share `base`.
-pub(super) fn after(request: Fetch, base: Option<Address>) -> Fetch {
+pub(super) fn after(request: Fetch, base: Option<DigestAddress>) -> Fetch {
     match base {
         Some(base) => request.after(base.url()),
         None => request,
@@ -113,7 +113,7 @@ pub(super) fn with_options(header: &[String], options: &GetOptions) -> Result<Fe
 }
 
 /// Refuses a command that would send the credential of one store to another.
-pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), ExitError> {
+pub(super) fn check_one_store(store: &RemoteStoreArgs, urls: &[Url]) -> Result<(), ExitError> {
     let stores = || {
         urls.iter()
             .filter(|url| !is_web(url) && url.scheme() != FILE_SCHEME)
@@ -137,7 +137,7 @@ pub(super) fn check_one_store(store: &StoreArgs, urls: &[Url]) -> Result<(), Exi
 }
 
 /// The warning for a `--revision` that overrides a URL's own, or has no effect.
-pub(super) fn revision_warning(store: &StoreArgs, urls: &[Url]) -> Option<&'static str> {
+pub(super) fn revision_warning(store: &RemoteStoreArgs, urls: &[Url]) -> Option<&'static str> {
     let revision = store.revision.as_ref()?;
     for url in urls {
         // A file's name may have an `@` too.
@@ -239,9 +239,9 @@ mod tests {
 
     #[test]
     fn a_revision_that_overrides_the_url_gets_a_warning() {
-        let store = StoreArgs {
+        let store = RemoteStoreArgs {
             revision: Some("dev".to_owned()),
-            ..StoreArgs::default()
+            ..RemoteStoreArgs::default()
         };
         let agrees = |url: &str| revision_warning(&store, &[url.parse().unwrap()]).is_none();
         assert!(agrees("hf://team/model@dev/a"));

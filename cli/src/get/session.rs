@@ -29,7 +29,7 @@ use super::node::{ActiveDownload, DownloadError};
 use super::output::up_to_date_check::UpToDateCheck;
 use super::output::{Lock, Output, OutputError, hold, is_draft_lost};
 use super::packs::slice::PackSlice;
-use super::progress::Progress;
+use super::progress::ProgressDisplay;
 use super::report::Report;
 use super::request::preparer::ReadyRequest;
 use super::retry::RetryBudget;
@@ -58,7 +58,7 @@ pub(super) struct Session<'a> {
     /// It comes after `output`, so that a draft is removed before the next writer begins.
     lock: Option<Lock>,
     pub(super) report: Report,
-    pub(super) progress: Progress,
+    pub(super) progress: ProgressDisplay,
     stop: CancellationToken,
     started: Now,
     /// The most bytes that any attempt has had.
@@ -91,7 +91,7 @@ impl<'a> Session<'a> {
         shared: &'a CommandContext,
         request: Fetch,
         path: &Path,
-        progress: Progress,
+        progress: ProgressDisplay,
     ) -> Self {
         Self {
             shared,
@@ -113,7 +113,7 @@ impl<'a> Session<'a> {
     }
 
     /// Removes any partial file, and returns the finished report.
-    pub(super) fn end(mut self, outcome: &Result<Exit, ExitError>) -> (Report, Progress) {
+    pub(super) fn end(mut self, outcome: &Result<Exit, ExitError>) -> (Report, ProgressDisplay) {
         let took = Clock::now().saturating_since(self.started);
         self.report.end(took.as_secs_f64(), outcome);
         (self.report, self.progress)
@@ -439,7 +439,7 @@ impl<'a> Session<'a> {
 async fn next_event(
     download: &mut ActiveDownload,
     url: &Url,
-    progress: &Progress,
+    progress: &ProgressDisplay,
 ) -> Result<GetEvent, DownloadError> {
     let reason = download.wait_reason();
     progress.wait(url, reason, download.next()).await

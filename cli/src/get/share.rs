@@ -14,7 +14,7 @@ use dfnode_content::Target;
 use dfnode_content::safe_output_path::Destination;
 use dfnode_content::share::List;
 use dfnode_node::get::Fetch;
-use dfnode_source::share::{Address, Target as ShareTarget};
+use dfnode_source::share::{DigestAddress, Target as ShareTarget};
 use tokio::time::{Instant, sleep};
 use url::Url;
 
@@ -22,7 +22,7 @@ use self::share_url::SharePath;
 use super::context::CommandContext;
 use super::file::one_file;
 use super::output::{default_name, is_stdout, names_a_folder};
-use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, StoreArgs};
+use crate::args::{DataDirArgs, EmbeddedArgs, GetArgs, GetOptions, RemoteStoreArgs};
 use crate::client::DaemonClient;
 use crate::exit::{Exit, ExitError};
 use crate::print;
@@ -120,7 +120,7 @@ pub(super) async fn or_block(
     outcome: Result<Exit, ExitError>,
 ) -> Result<Exit, ExitError> {
     if outcome.as_ref().is_err_and(|it| it.exit == Exit::NoSource)
-        && let Some(address) = Address::of(url).filter(|it| it.key.is_none())
+        && let Some(address) = DigestAddress::of(url).filter(|it| it.key.is_none())
         && let Err(blocked) =
             Box::pin(find(args, FindShare::Get(ShareTarget::Address(address)))).await
         && blocked.exit == Exit::Cluster
@@ -164,7 +164,7 @@ async fn daemon(args: &GetArgs) -> Result<DaemonClient, ExitError> {
 /// Downloads what lies `inside` of `address`, as the successor of the newest other one of `versions` that this host has.
 async fn download(
     args: &GetArgs,
-    address: Address,
+    address: DigestAddress,
     inside: &Path,
     versions: &[ShareVersion],
     output: PathBuf,
@@ -219,12 +219,13 @@ fn is_output_a_folder(args: &GetArgs) -> bool {
 }
 
 /// The list of a folder that the node in `data` has, if it can be read.
-pub(crate) async fn cached_list(data: &Path, address: Address) -> Option<List> {
+pub(crate) async fn cached_list(data: &Path, address: DigestAddress) -> Option<List> {
     let node = EmbeddedArgs {
         data: Some(data.to_owned()),
         ..EmbeddedArgs::default()
     };
-    let shared = CommandContext::new(&StoreArgs::default(), &node, &GetOptions::default()).ok()?;
+    let shared =
+        CommandContext::new(&RemoteStoreArgs::default(), &node, &GetOptions::default()).ok()?;
     let reading = folder::read_list(&shared, Fetch::new(address.url()), address);
     Box::pin(reading).await.ok()
 }

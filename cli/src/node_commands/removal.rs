@@ -2,7 +2,9 @@
 
 use anyhow::anyhow;
 use dfnode_cluster::commands::member_commands::ListHosts;
-use dfnode_cluster::commands::removal::{FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveTarget};
+use dfnode_cluster::commands::removal::{
+    FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveFromLocalCache,
+};
 use dfnode_cluster::commands::removal_fanout::{HostRemoval, folder_hint, lines};
 use dfnode_content::Target;
 use dfnode_node::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
@@ -151,7 +153,7 @@ pub(super) async fn remove_here(
     target: &Target,
 ) -> Result<Option<Removal>, ExitError> {
     let (_, mut client) = node(&args.data_dir).await?;
-    let reply = match client.call(&RemoveTarget { name }).await? {
+    let reply = match client.call(&RemoveFromLocalCache { name }).await? {
         Err(error) if error.kind == OpErrorKind::TooOld => return Ok(None),
         reply => reply?,
     };

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dfnode_engines::inspect::HostInspector;
-use dfnode_engines::test_pull::{PullOutcome, Puller};
+use dfnode_engines::test_pull::{PullMethod, PullOutcome};
 use dfnode_engines::{Plan, proxy_probe, report};
 use dfnode_proxy::{TEST_REGISTRY, test_image_name};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -74,7 +74,7 @@ async fn pull(socket: PathBuf, proxy: SocketAddr) -> PullOutcome {
     match spawn_blocking(move || proxy_probe::peer(proxy, TEST_REGISTRY)).await {
         Ok(Some(peer)) => {
             let image = test_image_name(TEST_REGISTRY, &peer);
-            Puller::Cri(socket).test(&image).await
+            PullMethod::Cri(socket).test(&image).await
         }
         Ok(None) | Err(_) => {
             PullOutcome::Unavailable(io::Error::other("the node names no test image"))

@@ -32,13 +32,13 @@ const MAX_KNOWN: usize = 64;
 
 /// A record's hash, as it travels in a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RecordHash {
+pub struct HashHint {
     hash: Hash,
     /// A reply is never replied to.
     is_reply: bool,
 }
 
-impl RecordHash {
+impl HashHint {
     /// Its bytes.
     pub fn encode(self) -> Vec<u8> {
         [&[u8::from(self.is_reply)], &self.hash[..]].concat()
@@ -58,7 +58,7 @@ impl RecordHash {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send a hint, which may be lost.
-    Hint(PeerId, RecordHash),
+    Hint(PeerId, HashHint),
     /// Ask a member for a page, apply its entries, and call [`Spreader::handle_page`], also after a failure.
     Pull(PeerId, PullRequest),
 }
@@ -107,7 +107,7 @@ impl Spreader {
             return;
         }
         let count = if self.rounds_left > 0 { FANOUT } else { 1 };
-        let hint = RecordHash {
+        let hint = HashHint {
             hash: self.hash,
             is_reply: false,
         };
@@ -146,7 +146,7 @@ impl Spreader {
     }
 
     /// Handles a member's hint.
-    pub fn handle_hint(&mut self, now: Now, record: &Record, from: PeerId, hint: RecordHash) {
+    pub fn handle_hint(&mut self, now: Now, record: &Record, from: PeerId, hint: HashHint) {
         if hint.hash == self.hash {
             return;
         }
@@ -198,7 +198,7 @@ impl Spreader {
     }
 
     fn reply(&mut self, to: PeerId) {
-        let hint = RecordHash {
+        let hint = HashHint {
             hash: self.hash,
             is_reply: true,
         };

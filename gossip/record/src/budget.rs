@@ -13,7 +13,7 @@ const MIB: usize = 1024 * 1024;
 
 /// The part of the record that an entry counts against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Budget {
+pub enum BudgetCategory {
     /// Roles.
     Grants,
     /// Blocks.
@@ -28,7 +28,7 @@ pub enum Budget {
     Other,
 }
 
-impl Budget {
+impl BudgetCategory {
     /// All of them.
     pub const ALL: [Self; 6] = [
         Self::Grants,
@@ -69,7 +69,7 @@ impl Budget {
     }
 }
 
-impl fmt::Display for Budget {
+impl fmt::Display for BudgetCategory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Grants => "roles",

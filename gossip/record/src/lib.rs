@@ -15,8 +15,8 @@ mod keys;
 mod record;
 mod roles;
 
-pub use anti_entropy::{Output, RecordHash, Spreader};
-pub use budget::Budget;
+pub use anti_entropy::{HashHint, Output, Spreader};
+pub use budget::BudgetCategory;
 pub use entry::{Entry, MAX_VALUE_BYTES, UnsignedEntry, child_key};
 pub use keys::{ParseKeyError, PublicKey, SecretKey, Signer};
 pub use record::{Applied, Hash, PullReply, PullRequest, Record, Refusal};

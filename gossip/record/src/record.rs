@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::budget::Budget;
+use crate::budget::BudgetCategory;
 use crate::entry::{Entry, first_word};
 use crate::keys::PublicKey;
 use crate::roles::{GRANT_PREFIX, Grant, Role, is_for_preheaters, shares_of};
@@ -35,7 +35,7 @@ pub struct Record {
     /// For each bucket, the XOR of its entries' hashes.
     digest: Vec<u64>,
     /// The size of the entries under each budget.
-    bytes: [usize; Budget::ALL.len()],
+    bytes: [usize; BudgetCategory::ALL.len()],
     /// The span of time in which no entry lapses or returns, so that `expire` has nothing to do.
     steady: Range<u64>,
 }
@@ -108,7 +108,7 @@ impl Record {
             entries: BTreeMap::new(),
             aside: BTreeMap::new(),
             digest: vec![0; BUCKETS],
-            bytes: [0; Budget::ALL.len()],
+            bytes: [0; BudgetCategory::ALL.len()],
             steady: 0..u64::MAX,
         }
     }
@@ -163,7 +163,7 @@ impl Record {
     }
 
     /// The bytes that the entries of a budget take.
-    pub const fn used(&self, budget: Budget) -> usize {
+    pub const fn used(&self, budget: BudgetCategory) -> usize {
         self.bytes[budget as usize]
     }
 
@@ -171,10 +171,10 @@ impl Record {
     ///
     /// # Errors
     /// With the budget whose limit they would exceed.
-    pub fn check_room(&self, entries: &[Arc<Entry>]) -> Result<(), Budget> {
+    pub fn check_room(&self, entries: &[Arc<Entry>]) -> Result<(), BudgetCategory> {
         let mut bytes = self.bytes;
         for entry in entries.iter().filter(|entry| entry.body.value.is_some()) {
-            let (key, budget) = (&entry.body.key, Budget::of(&entry.body.key));
+            let (key, budget) = (&entry.body.key, BudgetCategory::of(&entry.body.key));
             if self.get(key).is_none_or(|old| old.body.value.is_none()) {
                 bytes[budget as usize] += entry.size();
                 if bytes[budget as usize] > budget.limit() {
@@ -312,7 +312,7 @@ impl Record {
     }
 
     fn is_full(&self, key: &str) -> bool {
-        let budget = Budget::of(key);
+        let budget = BudgetCategory::of(key);
         self.used(budget) >= budget.capacity()
     }
 
@@ -371,7 +371,10 @@ impl Record {
     fn insert(&mut self, entry: Arc<Entry>) {
         let key = entry.body.key.clone();
         let bucket = usize::from(first_word(&blake3::hash(key.as_bytes())).to_le_bytes()[0]);
-        let (hash, bytes) = (entry.hash(), &mut self.bytes[Budget::of(&key) as usize]);
+        let (hash, bytes) = (
+            entry.hash(),
+            &mut self.bytes[BudgetCategory::of(&key) as usize],
+        );
         self.steady.end = self.steady.end.min(entry.body.until.unwrap_or(u64::MAX));
         self.digest[bucket] ^= hash;
         *bytes += entry.size();

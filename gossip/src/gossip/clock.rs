@@ -8,13 +8,13 @@ const MAX_AHEAD_MS: u64 = 200 * 365 * 24 * 3600 * 1000;
 
 /// Counts milliseconds from our generation (roughly Unix time) and jumps ahead of any timestamp that it must follow.
 #[derive(Debug)]
-pub(super) struct Clock {
+pub(super) struct HybridClock {
     generation: u64,
     started: Now,
     last: u64,
 }
 
-impl Clock {
+impl HybridClock {
     pub(super) fn new(generation: u64, now: Now) -> Self {
         Self {
             generation,
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn it_follows_time_and_never_repeats() {
-        let mut clock = Clock::new(1000, Now::from_micros(5_000_000));
+        let mut clock = HybridClock::new(1000, Now::from_micros(5_000_000));
         assert_eq!(clock.tick(Now::from_micros(5_000_000), 0), 1000);
         assert_eq!(clock.tick(Now::from_micros(5_000_000), 0), 1001);
         assert_eq!(clock.tick(Now::from_micros(7_000_000), 0), 3000);
@@ -58,7 +58,7 @@ mod tests {
     }
     #[test]
     fn implausible_timestamps_are_rejected() {
-        let mut clock = Clock::new(1_764_000_000_000, Now::from_micros(0));
+        let mut clock = HybridClock::new(1_764_000_000_000, Now::from_micros(0));
         let now = Now::from_micros(1);
         assert!(clock.is_plausible(now, 1_764_000_000_000 + 100 * 365 * 24 * 3_600_000));
         assert!(!clock.is_plausible(now, MAX_CLOCK));

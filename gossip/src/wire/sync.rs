@@ -58,7 +58,7 @@ pub(crate) struct Payload {
 }
 
 #[derive(Serialize, Deserialize)]
-struct OpenBody {
+struct SyncRequestBody {
     me: Member,
     members: Bytes,
     events: Bytes,
@@ -66,7 +66,7 @@ struct OpenBody {
 
 impl SyncRequest {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let body = OpenBody {
+        let body = SyncRequestBody {
             me: self.me.clone(),
             members: pack(&self.members),
             events: pack(&self.events),
@@ -75,7 +75,7 @@ impl SyncRequest {
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, Violation> {
-        let OpenBody {
+        let SyncRequestBody {
             me,
             members,
             events,

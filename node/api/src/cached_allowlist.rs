@@ -25,9 +25,9 @@ const HUB_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The hubs' files that were reached under an allowlist, by the hash of their URL, which names their digest.
 #[derive(Debug, Default)]
-pub(crate) struct Confinement(Mutex<BTreeMap<[u8; 32], Arc<Allowlist>>>);
+pub(crate) struct AllowlistedHubFiles(Mutex<BTreeMap<[u8; 32], Arc<Allowlist>>>);
 
-impl Confinement {
+impl AllowlistedHubFiles {
     pub(crate) async fn check(&self, source: &Source, request: &mut Fetch) -> Result<(), GetError> {
         let Some(allowlist) = request
             .allowlist()

@@ -29,11 +29,11 @@ use tokio::time::Instant;
 use url::Url;
 
 pub use dfnode_tracker::WaitReason;
-pub use download::{Download, DownloadObserver, DownloadSender, Gone};
+pub use download::{Download, DownloadSender, Gone, WeakDownloadHandle};
 pub use error::{GetError, RemoveError};
 pub use fetch::Fetch;
 pub use first_read_claim::Claim;
-pub use output::OutputSlot;
+pub use output::SharedOutputState;
 pub use result::{DownloadResult, Outcome};
 pub use snapshots::{BytesView, PeerView, Role, Status, TaskView};
 pub use stream::{ByteStream, StreamError};

@@ -16,9 +16,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 pub use dfnode_credentials::without_key_reason;
-use dfnode_credentials::{Environment, NodeKey, NodeKeys, User};
+use dfnode_credentials::{LookupContext, NodeKey, NodeKeys, User};
 use dfnode_source::caller_source::FILE_SCHEME;
-use dfnode_source::hubs::{File, FileQuery, Hub, HubPath};
+use dfnode_source::hubs::{File, FileLookupOptions, Hub, HubPath};
 use dfnode_source::share::{Target, is_share};
 use dfnode_source::{Inspection, Page, Source};
 use dfnode_tracker::{Extent, SourceFailure};
@@ -28,13 +28,13 @@ use url::Url;
 
 pub use self::anonymous_probe::{WithheldFile, files_of};
 use self::caller_source::{lacks_descriptor, supply};
-pub use self::hub_choice::HubChoice;
+pub use self::hub_choice::HubCandidates;
 use self::hub_choice::{HubMemory, hidden_file};
 pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
 pub use self::retries::{RETRY_PAUSES, with_retries};
-use self::retries::{RetryingCaller, ask_or_recall};
+use self::retries::{RetryWaitMode, ask_or_recall};
 use self::routing::at_endpoint_of;
-use crate::cached_allowlist::Confinement;
+use crate::cached_allowlist::AllowlistedHubFiles;
 use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
 use crate::stale_if_error::{DescribedBy, FileFilters, StaleIfError, StaleResolution};
@@ -75,7 +75,7 @@ pub struct Sources {
     source: Source,
     keys: NodeKeys,
     listings: Semaphore,
-    confinement: Confinement,
+    confinement: AllowlistedHubFiles,
     own: OwnListeners,
     hubs: HubMemory,
     stale_if_error: OnceLock<Weak<dyn StaleIfError>>,
@@ -87,12 +87,12 @@ const fn usage(what: String) -> GetError {
 
 impl Sources {
     /// `environment` is the node's own.
-    pub fn new(source: Source, environment: Environment) -> Self {
+    pub fn new(source: Source, environment: LookupContext) -> Self {
         Self {
             keys: NodeKeys::new(environment, source.clone()),
             source,
             listings: Semaphore::new(MAX_LISTINGS),
-            confinement: Confinement::default(),
+            confinement: AllowlistedHubFiles::default(),
             own: OwnListeners::default(),
             hubs: HubMemory::new(),
             stale_if_error: OnceLock::new(),
@@ -159,7 +159,7 @@ impl Sources {
         mut request: Fetch,
         sender: &DownloadSender,
     ) -> Result<Fetch, GetError> {
-        let waiter = RetryingCaller::Download(sender.wait_reason(), request.url.clone());
+        let waiter = RetryWaitMode::Download(sender.wait_reason(), request.url.clone());
         self.direct(settings, uid, &mut request, &waiter).await?;
         let Some(place) = HubPath::of(&request.url).transpose().map_err(usage)? else {
             return Ok(request);
@@ -169,7 +169,7 @@ impl Sources {
                 "dfnode must ask the hub for each file's digest, so --no-source cannot be used";
             return Err(usage(what.to_owned()));
         }
-        let question = FileQuery {
+        let question = FileLookupOptions {
             max_age: request.max_age.unwrap_or(settings.max_age),
             wants_details: true,
         };
@@ -210,7 +210,7 @@ impl Sources {
         &self,
         request: &Fetch,
         place: &HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Result<File, SourceFailure> {
         let read = request.for_source(Extent::Probe, Vec::new());
         self.source.describe(&read, place, question).await
@@ -275,7 +275,7 @@ impl Sources {
         mut request: Fetch,
         cursor: Option<&str>,
     ) -> Result<Page, GetError> {
-        let waiter = RetryingCaller::Within(request.timeout.unwrap_or(Duration::MAX));
+        let waiter = RetryWaitMode::Within(request.timeout.unwrap_or(Duration::MAX));
         let named = self.direct(settings, uid, &mut request, &waiter).await?;
         let (request, cursor) = (&request, cursor.filter(|it| *it != Page::UNCONFIRMED));
         let page = waiter
@@ -307,7 +307,7 @@ impl Sources {
     ) -> Result<Inspection, GetError> {
         let settings = &settings;
         let ask = |mut request: Fetch| async move {
-            let waiter = RetryingCaller::Within(Duration::ZERO);
+            let waiter = RetryWaitMode::Within(Duration::ZERO);
             self.direct(settings, uid, &mut request, &waiter).await?;
             let read = request.for_source(Extent::Probe, Vec::new());
             Ok(self.source.inspect(&read).await?)
@@ -336,7 +336,7 @@ impl Sources {
         mut request: Fetch,
         filters: &FileFilters,
     ) -> Option<(Page, StaleResolution)> {
-        let waiter = RetryingCaller::Within(Duration::ZERO);
+        let waiter = RetryWaitMode::Within(Duration::ZERO);
         let named = self
             .direct(&settings, uid, &mut request, &waiter)
             .await
@@ -365,7 +365,7 @@ impl Sources {
                 &settings,
                 uid,
                 &mut request,
-                &RetryingCaller::Within(Duration::ZERO),
+                &RetryWaitMode::Within(Duration::ZERO),
             )
             .await;
         self.source

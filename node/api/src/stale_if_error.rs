@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use dfnode_source::Page;
-use dfnode_source::hubs::{File, FileQuery, HubPath, is_hash};
+use dfnode_source::hubs::{File, FileLookupOptions, HubPath, is_hash};
 use dfnode_tracker::SourceFailure;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,7 @@ pub struct FileFilters {
 
 /// Why a name does not mean its latest version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum FallbackReason {
+pub enum OlderVersionReason {
     /// Its files are unknown.
     Unlisted,
     /// The cluster lacks this many of its wanted files.
@@ -73,7 +73,7 @@ pub struct StaleResolution {
     /// The latest version, if that is another.
     pub passed_over: Option<String>,
     /// Why that version is passed over.
-    pub obstacle: FallbackReason,
+    pub obstacle: OlderVersionReason,
     /// Whether each file of a folder must be fetched in the version that the listing names.
     pub binds_files: bool,
     /// Whether a caller on any host may have had a later version, whose files must not be overwritten.
@@ -114,10 +114,14 @@ impl fmt::Display for StaleResolution {
             return Ok(());
         };
         match self.obstacle {
-            FallbackReason::Blocked => write!(f, "; the later {later} is blocked"),
-            FallbackReason::Unlisted => write!(f, "; the files of the later {later} are unknown"),
-            FallbackReason::Lacks(1) => write!(f, "; the later {later} lacks 1 file"),
-            FallbackReason::Lacks(count) => write!(f, "; the later {later} lacks {count} files"),
+            OlderVersionReason::Blocked => write!(f, "; the later {later} is blocked"),
+            OlderVersionReason::Unlisted => {
+                write!(f, "; the files of the later {later} are unknown")
+            }
+            OlderVersionReason::Lacks(1) => write!(f, "; the later {later} lacks 1 file"),
+            OlderVersionReason::Lacks(count) => {
+                write!(f, "; the later {later} lacks {count} files")
+            }
         }
     }
 }
@@ -129,7 +133,7 @@ pub trait StaleIfError: Send + Sync {
         self: Arc<Self>,
         attempt: Attempt<'a>,
         place: &'a HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Answer<'a, (File, DescribedBy)>;
 
     /// Lists the first page of a folder.

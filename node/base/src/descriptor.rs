@@ -18,9 +18,9 @@ static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
 
 /// A descriptor on an unknown file system. Dropping it never blocks.
 #[derive(Debug)]
-pub struct Descriptor(Option<File>);
+pub struct UntrustedFd(Option<File>);
 
-impl Descriptor {
+impl UntrustedFd {
     /// Whether the process may receive another descriptor. It may not while too many threads wait for users' files.
     pub fn is_welcome() -> bool {
         WAITING_THREADS.load(Ordering::Relaxed) < MAX_WAITING_THREADS
@@ -66,27 +66,27 @@ impl Descriptor {
     }
 }
 
-impl AsFd for Descriptor {
+impl AsFd for UntrustedFd {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.file().as_fd()
     }
 }
 
-impl PartialEq for Descriptor {
+impl PartialEq for UntrustedFd {
     fn eq(&self, other: &Self) -> bool {
         self.file().as_raw_fd() == other.file().as_raw_fd()
     }
 }
 
-impl Eq for Descriptor {}
+impl Eq for UntrustedFd {}
 
-impl From<OwnedFd> for Descriptor {
+impl From<OwnedFd> for UntrustedFd {
     fn from(file: OwnedFd) -> Self {
         Self(Some(file.into()))
     }
 }
 
-impl Drop for Descriptor {
+impl Drop for UntrustedFd {
     fn drop(&mut self) {
         if let Some(file) = self.0.take() {
             run_aside(move || drop(file));

@@ -35,7 +35,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 use url::{Url, form_urlencoded};
 
-use self::anonymous::Anonymous;
+use self::anonymous::SourceClientCache;
 use crate::command_author::Actor;
 use crate::entries::job::bytes_of;
 use crate::error::Error;
@@ -54,7 +54,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(4);
 /// What all requests of children share.
 pub(crate) struct ChildContext {
     jobs: Arc<Jobs>,
-    anonymous: Anonymous,
+    anonymous: SourceClientCache,
     transfers: Arc<Semaphore>,
     limiter: Limiter,
 }
@@ -81,7 +81,7 @@ impl ChildContext {
     pub(crate) fn new(jobs: Arc<Jobs>) -> Self {
         Self {
             jobs,
-            anonymous: Anonymous::default(),
+            anonymous: SourceClientCache::default(),
             transfers: Arc::new(Semaphore::new(MAX_TRANSFERS)),
             limiter: Limiter::of(None),
         }

@@ -22,7 +22,7 @@ const CROWDED_PAUSE: Duration = Duration::from_millis(250);
 
 /// The downloads of one job or volume. A failure among more files than it began with narrows it to that number for good,
 /// because a server may refuse excess connections with any status.
-pub(crate) struct InFlight {
+pub(crate) struct DownloadSemaphore {
     least: usize,
     most: usize,
     has_widened: AtomicBool,
@@ -33,7 +33,7 @@ pub(crate) struct InFlight {
     drained: OnceCell<()>,
 }
 
-impl InFlight {
+impl DownloadSemaphore {
     pub(crate) fn new(is_from_web: bool) -> Self {
         Self::between(files_at_once(is_from_web), files_at_once(false))
     }
@@ -54,7 +54,7 @@ impl InFlight {
         &self,
         mut downloads: impl Iterator<Item = F>,
     ) -> impl Stream<Item = F::Output> {
-        let mut width = AdaptiveConcurrency::new(self.least, self.most);
+        let mut width = ParallelFileTuner::new(self.least, self.most);
         let mut running = FuturesUnordered::new();
         stream::poll_fn(move |cx| {
             let is_narrowed = self.is_narrowed.load(Relaxed);
@@ -99,7 +99,7 @@ impl InFlight {
 }
 
 /// The number of files at once, which doubles while more files per second end.
-struct AdaptiveConcurrency {
+struct ParallelFileTuner {
     files: usize,
     most: usize,
     round_began: Instant,
@@ -109,7 +109,7 @@ struct AdaptiveConcurrency {
     rounds_to_wait: u32,
 }
 
-impl AdaptiveConcurrency {
+impl ParallelFileTuner {
     fn new(files: usize, most: usize) -> Self {
         Self {
             files,
@@ -153,7 +153,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_of_excess_connections_fails_no_file() {
-        let (in_flight, open, refused) = (InFlight::between(8, 64), Cell::new(0), Cell::new(0));
+        let (in_flight, open, refused) = (
+            DownloadSemaphore::between(8, 64),
+            Cell::new(0),
+            Cell::new(0),
+        );
         let read = async || {
             if open.get() == 8 {
                 refused.set(refused.get() + 1);
@@ -178,7 +182,7 @@ mod tests {
     async fn the_width_follows_the_rate() {
         // Each connection brings a file per second, up to the link's rate.
         for (link, most, expected) in [(5, 64, 8), (30, 64, 32), (999, 64, 64), (999, 20, 16)] {
-            let (mut width, mut now) = (AdaptiveConcurrency::new(8, most), Instant::now());
+            let (mut width, mut now) = (ParallelFileTuner::new(8, most), Instant::now());
             for _ in 0..260 {
                 now += Duration::from_secs(1) / u32::try_from(width.files.min(link)).unwrap();
                 width.count_file(now);

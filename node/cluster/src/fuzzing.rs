@@ -8,7 +8,7 @@ use dfnode_content::Target;
 use dfnode_content::image::{ImageName, listed_parts};
 use dfnode_content::share::List;
 use dfnode_record::{
-    PublicKey, PullReply, PullRequest, Record, RecordHash, SecretKey, Signer as _, UnsignedEntry,
+    HashHint, PublicKey, PullReply, PullRequest, Record, SecretKey, Signer as _, UnsignedEntry,
 };
 use dfnode_view::downloads::CELLS;
 use dfnode_view::problems::Problem;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::entries::{block, describe, setting};
 use crate::jobs::{self, StartJob};
-use crate::members::roster::{Label, MemberInfo, Roster};
+use crate::members::roster::{Label, MemberCard, Roster};
 
 const OPERATOR: SecretKey = SecretKey::from_bytes([1; 32]);
 
@@ -28,8 +28,8 @@ fn is_plain(text: &str) -> bool {
 /// Checks that no message or file makes a record with an admin take an entry.
 pub fn messages(bytes: &[u8]) {
     let mut record = Record::new([OPERATOR.public()].into());
-    if let Some(hint) = RecordHash::decode(bytes) {
-        assert_eq!(RecordHash::decode(&hint.encode()), Some(hint));
+    if let Some(hint) = HashHint::decode(bytes) {
+        assert_eq!(HashHint::decode(&hint.encode()), Some(hint));
     }
     if let Ok(pull) = serde_json::from_slice::<PullRequest>(bytes) {
         assert_eq!(record.page(&pull).entries, []);
@@ -153,7 +153,7 @@ pub fn texts(bytes: &[u8]) {
         assert_eq!(label.to_string().parse(), Ok(label));
     }
     assert!(text.parse::<PublicKey>().is_err() || text.parse::<SecretKey>().is_err());
-    assert!(MemberInfo::decode(bytes).is_none_or(|card| is_plain(&card.name)));
+    assert!(MemberCard::decode(bytes).is_none_or(|card| is_plain(&card.name)));
     assert_ne!(
         listed_parts(bytes, &["linux/amd64".to_owned()]),
         Ok(Vec::new())

@@ -21,9 +21,9 @@ const MAX_LISTING_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The program for a scheme.
 #[derive(Debug, Clone)]
-pub struct Helper(PathBuf);
+pub struct SchemeProgram(PathBuf);
 
-impl Helper {
+impl SchemeProgram {
     /// Searches `PATH`, except for its relative folders: a download may have put a program there.
     pub fn find(scheme: &str) -> Option<Self> {
         let (name, folders) = (link::program_name(scheme), env::var_os("PATH")?);

@@ -32,6 +32,6 @@ pub mod upstream;
 mod walk;
 
 pub use self::paged_listing::PagedListing;
-pub use self::resolve::{File, ResolvedFiles, SourceAccess, moved, resolve};
+pub use self::resolve::{File, ResolvedFiles, SourceAccessor, moved, resolve};
 pub use self::selection::Selection;
 pub use self::target::Target;

@@ -6,9 +6,9 @@ use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::pack::is_in_store;
 
-use crate::resolve::Source;
+use crate::resolve::FetchMethod;
 use crate::walk::Walk;
-use crate::{File, ResolvedFiles, Selection, SourceAccess, moved};
+use crate::{File, ResolvedFiles, Selection, SourceAccessor, moved};
 
 /// The limit on the files of a round, apart from those of its last page. The first round is the first page.
 const MAX_ROUND_FILES: usize = 8192;
@@ -42,7 +42,7 @@ impl<'a> PagedListing<'a> {
     ///
     /// # Errors
     /// If the source fails or refuses, or `access` does. The listing has then ended.
-    pub async fn next<A: SourceAccess>(
+    pub async fn next<A: SourceAccessor>(
         &mut self,
         access: &mut A,
     ) -> Result<ResolvedFiles, A::Error> {
@@ -67,7 +67,7 @@ impl<'a> PagedListing<'a> {
             }
         };
         self.files += listed.found.len();
-        let source = Source::Listed(Arc::clone(&self.base), Arc::default());
+        let source = FetchMethod::Listed(Arc::clone(&self.base), Arc::default());
         let file = |(path, entry)| File::new(path, entry, source.clone());
         Ok(ResolvedFiles {
             files: listed.found.into_iter().map(file).collect(),

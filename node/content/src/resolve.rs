@@ -7,7 +7,7 @@ use dfnode_api::policy::plain;
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_source::hubs::HubPath;
 use dfnode_source::pack::is_in_store;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_source::{Entry, Page, is_web};
 use dfnode_tracker::VersionId;
 use url::Url;
@@ -23,7 +23,7 @@ use crate::{Selection, Target};
     reason = "callers are concrete, so `Send` is inferred"
 )]
 #[expect(clippy::missing_errors_doc, reason = "each caller has its own errors")]
-pub trait SourceAccess {
+pub trait SourceAccessor {
     /// The caller's kind of error.
     type Error;
 
@@ -81,8 +81,10 @@ impl ResolvedFiles {
     /// The request for the named file, or the one with which the folder was listed.
     pub fn request(&self) -> Option<Fetch> {
         match &self.files.first()?.source {
-            Source::Url(request) | Source::Listed(request, _) => Some(Fetch::clone(request)),
-            Source::Image(..) => None,
+            FetchMethod::Url(request) | FetchMethod::Listed(request, _) => {
+                Some(Fetch::clone(request))
+            }
+            FetchMethod::Image(..) => None,
         }
     }
 }
@@ -95,12 +97,12 @@ pub struct File {
     /// What its source says of it.
     pub entry: Entry,
     /// The shared file of which it is the next version.
-    pub base: Option<Address>,
-    pub(crate) source: Source,
+    pub base: Option<DigestAddress>,
+    pub(crate) source: FetchMethod,
 }
 
 #[derive(Clone)]
-pub(crate) enum Source {
+pub(crate) enum FetchMethod {
     /// The request for the file.
     Url(Arc<Fetch>),
     /// The request for its folder, and whether the listing is [exact](File::has_exact_listing).
@@ -109,7 +111,7 @@ pub(crate) enum Source {
     Image(String, Arc<ImageReader>, ImagePart),
 }
 
-impl Source {
+impl FetchMethod {
     pub(crate) fn has_exact_listing(&self) -> bool {
         matches!(self, Self::Listed(_, is_exact) if is_exact.load(Ordering::Relaxed))
     }
@@ -119,10 +121,10 @@ impl File {
     /// The file that `request` names.
     pub fn of(request: Fetch) -> Self {
         let entry = Entry::new("", request.url.clone());
-        Self::new(String::new(), entry, Source::Url(Arc::new(request)))
+        Self::new(String::new(), entry, FetchMethod::Url(Arc::new(request)))
     }
 
-    pub(crate) const fn new(path: String, entry: Entry, source: Source) -> Self {
+    pub(crate) const fn new(path: String, entry: Entry, source: FetchMethod) -> Self {
         Self {
             path,
             entry,
@@ -134,34 +136,34 @@ impl File {
     /// The name that an error shows.
     pub fn name(&self) -> String {
         match &self.source {
-            Source::Url(_) | Source::Listed(..) => plain(&self.entry.url),
-            Source::Image(name, ..) => name.clone(),
+            FetchMethod::Url(_) | FetchMethod::Listed(..) => plain(&self.entry.url),
+            FetchMethod::Image(name, ..) => name.clone(),
         }
     }
 
     /// The part of an image that it is, if any.
     pub const fn part(&self) -> Option<&ImagePart> {
         match &self.source {
-            Source::Url(_) | Source::Listed(..) => None,
-            Source::Image(.., part) => Some(part),
+            FetchMethod::Url(_) | FetchMethod::Listed(..) => None,
+            FetchMethod::Image(.., part) => Some(part),
         }
     }
 
     /// Whether it is a part of an image whose tag the cluster has resolved, because the registry is down.
     pub fn is_unconfirmed(&self) -> bool {
-        matches!(&self.source, Source::Image(_, reader, _) if reader.is_unconfirmed())
+        matches!(&self.source, FetchMethod::Image(_, reader, _) if reader.is_unconfirmed())
     }
 
     /// Whether its own URL was named, and not that of a folder or image.
     pub const fn is_named(&self) -> bool {
-        matches!(self.source, Source::Url(_))
+        matches!(self.source, FetchMethod::Url(_))
     }
 
     /// The request with which its folder was listed. All files of that listing give the same reference.
     pub fn folder(&self) -> Option<&Fetch> {
         match &self.source {
-            Source::Listed(base, _) => Some(base),
-            Source::Url(_) | Source::Image(..) => None,
+            FetchMethod::Listed(base, _) => Some(base),
+            FetchMethod::Url(_) | FetchMethod::Image(..) => None,
         }
     }
 
@@ -172,7 +174,7 @@ impl File {
 
     /// Compares the `version` that the source has sent with the listed one.
     pub fn compare_with_listing(&self, version: VersionId) {
-        if let Source::Listed(_, is_exact) = &self.source
+        if let FetchMethod::Listed(_, is_exact) = &self.source
             && self.entry.length != Some(0)
             && self.entry.version() != Some(version)
         {
@@ -186,8 +188,10 @@ impl File {
     /// If an image's registry fails or refuses. It is asked each time, because its tokens expire.
     pub async fn request(&self) -> Result<Fetch, GetError> {
         match &self.source {
-            Source::Url(base) | Source::Listed(base, _) => Ok(moved(base, self.entry.url.clone())),
-            Source::Image(_, reader, part) => Ok(reader.request(part).await?.0),
+            FetchMethod::Url(base) | FetchMethod::Listed(base, _) => {
+                Ok(moved(base, self.entry.url.clone()))
+            }
+            FetchMethod::Image(_, reader, part) => Ok(reader.request(part).await?.0),
         }
     }
 }
@@ -196,7 +200,7 @@ impl File {
 ///
 /// # Errors
 /// If the source fails or refuses, or `access` does.
-pub async fn resolve<A: SourceAccess>(
+pub async fn resolve<A: SourceAccessor>(
     target: &Target,
     selection: &Selection,
     access: &mut A,
@@ -218,7 +222,7 @@ pub async fn resolve<A: SourceAccess>(
     }
 }
 
-async fn folder<A: SourceAccess>(
+async fn folder<A: SourceAccessor>(
     mut base: Fetch,
     selection: &Selection,
     access: &mut A,
@@ -253,7 +257,7 @@ async fn folder<A: SourceAccess>(
     pages.leave_out(&listed.loops);
     // A hub's files are named by their digests, and need no versions.
     let is_exact = HubPath::of(&base.url).is_none() && listed.found.values().all(names_version);
-    let source = Source::Listed(Arc::new(base), Arc::new(is_exact.into()));
+    let source = FetchMethod::Listed(Arc::new(base), Arc::new(is_exact.into()));
     let file = |(path, entry)| File::new(path, entry, source.clone());
     Ok(ResolvedFiles {
         version: listed.commit,
@@ -274,7 +278,7 @@ async fn image(
     let file = |part: ImagePart| {
         let mut entry = Entry::new("", reader.url(&part)?);
         entry.length = Some(part.length);
-        let source = Source::Image(name.to_string(), Arc::clone(&reader), part);
+        let source = FetchMethod::Image(name.to_string(), Arc::clone(&reader), part);
         Ok::<_, GetError>(File::new(String::new(), entry, source))
     };
     Ok(ResolvedFiles {
@@ -301,7 +305,7 @@ mod tests {
     /// A server with two pages, a file on another host, and a folder that cannot be listed.
     struct Server;
 
-    impl SourceAccess for Server {
+    impl SourceAccessor for Server {
         type Error = GetError;
 
         fn failed(&self, _: String, error: GetError) -> GetError {

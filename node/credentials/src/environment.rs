@@ -42,7 +42,7 @@ pub(crate) type Services = Arc<dyn Fn(&Request<Bytes>) -> Response<Bytes> + Send
 
 /// Where credentials are looked up. It prints no secret.
 #[derive(Clone)]
-pub struct Environment {
+pub struct LookupContext {
     variables: BTreeMap<String, String>,
     routes: Arc<Routes>,
     /// Further trust roots in PEM.
@@ -86,7 +86,7 @@ fn assignment(line: &str) -> Option<(String, String)> {
     Some((name.to_owned(), value.to_owned()))
 }
 
-impl Environment {
+impl LookupContext {
     /// The variables of this process. Services that issue credentials are reached by `routes`.
     pub fn of_process(routes: Arc<Routes>, cacert: Vec<Vec<u8>>) -> Self {
         let text = |(name, value): (_, std::ffi::OsString)| {
@@ -202,13 +202,13 @@ impl Environment {
     }
 }
 
-impl fmt::Debug for Environment {
+impl fmt::Debug for LookupContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Environment(…)")
     }
 }
 
-impl Env for Environment {
+impl Env for LookupContext {
     fn var(&self, name: &str) -> Option<String> {
         self.get(&[name])
     }
@@ -228,7 +228,7 @@ pub(crate) fn read(path: impl AsRef<Path>) -> std::io::Result<String> {
     text::read(File::open(path)?, MAX_TEXT_BYTES as u64)
 }
 
-impl FileRead for Environment {
+impl FileRead for LookupContext {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         read(path).map(String::into_bytes).map_err(|error| {
             let what = format!(
@@ -244,7 +244,7 @@ impl FileRead for Environment {
     }
 }
 
-impl HttpSend for Environment {
+impl HttpSend for LookupContext {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
         let host = request.uri().host().unwrap_or_default();
         let (began, mut attempts) = (Instant::now(), 0);
@@ -279,7 +279,7 @@ impl HttpSend for Environment {
     }
 }
 
-impl CommandExecute for Environment {
+impl CommandExecute for LookupContext {
     async fn command_execute<'a>(
         &'a self,
         program: &'a str,

@@ -17,8 +17,8 @@ mod providers;
 mod tests;
 
 pub use self::domain::registrable_domain;
-pub use self::environment::Environment;
+pub use self::environment::LookupContext;
 pub use self::login::{Login, Options};
-pub use self::node_keys::{KeyAccess, NodeKey, NodeKeys, User, without_key_reason};
+pub use self::node_keys::{CredentialAndRoots, NodeKey, NodeKeys, User, without_key_reason};
 pub use self::pod_secret::{apply_secret, secret_keys};
 pub use self::providers::user_name;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 use url::Url;
 
-use crate::environment::Environment;
+use crate::environment::LookupContext;
 use crate::providers::{self, DefaultEndpoint};
 
 /// A credential is renewed when half of its time has passed, and at the latest this long before it expires.
@@ -51,7 +51,7 @@ pub struct Options {
 pub struct Login {
     scheme: String,
     options: Options,
-    environment: Environment,
+    environment: LookupContext,
     place: DefaultEndpoint,
     corrections: Mutex<LearnedCorrections>,
     /// Locked during a lookup, so that many downloads wait for one.
@@ -88,7 +88,7 @@ impl Login {
     pub fn new(
         scheme: &str,
         options: Options,
-        environment: Environment,
+        environment: LookupContext,
     ) -> Result<Option<Self>, String> {
         if providers::usual_sources(scheme).is_none() {
             return Ok(None);
@@ -107,7 +107,7 @@ impl Login {
 
     /// Whether `environment` has the same variables, and its files still name the same server. A file that has become
     /// malformed changes nothing.
-    pub(crate) fn is_current_in(&self, environment: &Environment) -> bool {
+    pub(crate) fn is_current_in(&self, environment: &LookupContext) -> bool {
         let place = providers::place(&self.scheme, &self.options, environment).ok();
         self.environment.has_variables_of(environment) && place.is_none_or(|it| it == self.place)
     }

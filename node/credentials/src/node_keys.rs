@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::info;
 use url::Url;
 
-use crate::environment::{Environment, read_variables};
+use crate::environment::{LookupContext, read_variables};
 use crate::login::{Login, Options, without};
 use crate::providers::{has_user, place, user_name, usual_sources};
 
@@ -87,7 +87,7 @@ impl NodeKey {
                 return Err(format!("{} has no variables; set {usual}", path.display()));
             }
             let routes = Arc::new(Routes::new(None, None, Vec::new()));
-            let environment = Environment::of_process(routes, Vec::new()).with_only(variables);
+            let environment = LookupContext::of_process(routes, Vec::new()).with_only(variables);
             place(self.url.scheme(), &self.options(), &environment)?
                 .roots
                 .transpose()?;
@@ -163,7 +163,7 @@ pub enum User {
 
 /// What a key gives to a request.
 #[derive(Debug)]
-pub struct KeyAccess {
+pub struct CredentialAndRoots {
     /// The credential.
     pub auth: Auth,
     /// Further trust roots in PEM, which the operator has chosen.
@@ -187,7 +187,7 @@ pub fn without_key_reason(message: &str) -> String {
 /// The logins of a node's keys.
 #[derive(Debug)]
 pub struct NodeKeys {
-    environment: Environment,
+    environment: LookupContext,
     source: Source,
     logins: Mutex<BTreeMap<String, LoadedKey>>,
 }
@@ -202,7 +202,7 @@ struct LoadedKey {
 
 impl NodeKeys {
     /// `environment` and `source` are the node's own.
-    pub fn new(environment: Environment, source: Source) -> Self {
+    pub fn new(environment: LookupContext, source: Source) -> Self {
         Self {
             environment,
             source,
@@ -223,7 +223,7 @@ impl NodeKeys {
         keys: &BTreeMap<String, NodeKey>,
         url: &Url,
         user: User,
-    ) -> Result<(Url, Option<KeyAccess>), String> {
+    ) -> Result<(Url, Option<CredentialAndRoots>), String> {
         let bare = without(url, &["region"]);
         let mut probe = bare.clone();
         if !url.scheme().ends_with("hdfs") {
@@ -285,7 +285,7 @@ impl NodeKeys {
     }
 
     /// The key of `login`, for the region that the store has last named to it.
-    async fn access(&self, login: &Login, url: &Url) -> Result<Option<KeyAccess>, String> {
+    async fn access(&self, login: &Login, url: &Url) -> Result<Option<CredentialAndRoots>, String> {
         let mut auth = login.auth(url, REREAD_AFTER).await?;
         if let Some(region) = auth
             .as_ref()
@@ -296,7 +296,7 @@ impl NodeKeys {
         }
         // The node may trust the store anyway, and `dfnode config check` reports an unusable file.
         let roots = login.configured_roots().unwrap_or_default();
-        Ok(auth.map(|auth| KeyAccess { auth, roots }))
+        Ok(auth.map(|auth| CredentialAndRoots { auth, roots }))
     }
 
     async fn login(&self, name: &str, key: &NodeKey) -> Result<Arc<Login>, String> {

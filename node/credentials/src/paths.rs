@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::environment::Environment;
+use crate::environment::LookupContext;
 
-impl Environment {
+impl LookupContext {
     /// The cache of Hugging Face's libraries.
     pub fn hub_cache(&self) -> Option<PathBuf> {
         self.hub_path(&["HF_HUB_CACHE", "HUGGINGFACE_HUB_CACHE"], "hub")

@@ -11,7 +11,7 @@ use dfnode_http::Routes;
 use dfnode_source::{Auth, is_web};
 use url::Url;
 
-use crate::environment::Environment;
+use crate::environment::LookupContext;
 use crate::login::{Login, Options};
 use crate::providers::{AzureSettings, bearer, key, query};
 
@@ -44,7 +44,7 @@ pub async fn apply_secret(
         (name.clone(), value.to_owned())
     });
     let routes = Arc::new(Routes::new(None, None, Vec::new()));
-    let all = Environment::of_process(routes, Vec::new()).with_only(values.clone());
+    let all = LookupContext::of_process(routes, Vec::new()).with_only(values.clone());
     let (auth, _) = credential(url, &all);
     let no_files = ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"];
     let servers = values
@@ -66,13 +66,13 @@ pub fn secret_keys(url: &Url) -> String {
     let routes = Arc::new(Routes::new(None, None, Vec::new()));
     credential(
         url,
-        &Environment::of_process(routes, Vec::new()).with_only([]),
+        &LookupContext::of_process(routes, Vec::new()).with_only([]),
     )
     .1
 }
 
 /// The credential in `secret`, and the usual keys for one.
-fn credential(url: &Url, secret: &Environment) -> (Option<Auth>, String) {
+fn credential(url: &Url, secret: &LookupContext) -> (Option<Auth>, String) {
     let get = |name: &str| secret.get(&[name]);
     if let Some((_, [id, hidden, token])) = SIGNING_KEYS.iter().find(|it| it.0 == url.scheme()) {
         let auth = get(id).zip(get(hidden));

@@ -11,7 +11,7 @@ use reqsign_google::{FileCredentialProvider, ServiceAccountTokenCredentialProvid
 use url::form_urlencoded::Serializer;
 
 use crate::aws;
-use crate::environment::{self, Environment};
+use crate::environment::{self, LookupContext};
 use crate::login::Options;
 
 const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/devstorage.read_only";
@@ -52,7 +52,7 @@ pub(crate) fn usual_sources(scheme: &str) -> Option<&'static str> {
 pub(crate) fn place(
     scheme: &str,
     options: &Options,
-    env: &Environment,
+    env: &LookupContext,
 ) -> Result<DefaultEndpoint, String> {
     let needs_nothing = options.endpoint.is_some() && (options.anonymous || options.auth.is_some());
     let (endpoint, region) = match scheme {
@@ -97,7 +97,7 @@ pub(crate) fn place(
 pub(crate) async fn credential(
     scheme: &str,
     options: &Options,
-    env: &Environment,
+    env: &LookupContext,
 ) -> Result<Option<Found>, Error> {
     let (context, asks_metadata) = (&env.context(), options.instance_metadata);
     let lasting = |auth| (auth, None);
@@ -214,7 +214,7 @@ fn own_name() -> Option<String> {
 
 async fn google(
     options: &Options,
-    env: &Environment,
+    env: &LookupContext,
     context: &Context,
 ) -> Result<Option<Found>, Error> {
     let token = bearer(env.get(&["GOOGLE_OAUTH_ACCESS_TOKEN", "CLOUDSDK_AUTH_ACCESS_TOKEN"]));
@@ -286,7 +286,7 @@ async fn azure(asks_metadata: bool, context: &Context) -> Result<Option<Found>, 
 pub(crate) struct AzureSettings(BTreeMap<String, String>);
 
 impl AzureSettings {
-    pub(crate) fn of(env: &Environment) -> Self {
+    pub(crate) fn of(env: &LookupContext) -> Self {
         let text = env
             .get(&["AZURE_STORAGE_CONNECTION_STRING"])
             .unwrap_or_default();

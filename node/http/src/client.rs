@@ -22,10 +22,10 @@ use tokio::time::Instant;
 
 use self::health_probe::{TO_REGISTRY, question_for};
 use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
-use super::dial::{CONNECT_LIMIT, DialError, DialedConnection, Dialer, ForwardProxy};
+use super::dial::{CONNECT_LIMIT, DialError, DialedConnection, Dialer, ViaForwardProxy};
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
-use super::refusal_listener::{self, LoginAttempt};
+use super::refusal_listener::{self, ObservedRequest};
 use super::response_class::is_throttled;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
@@ -104,7 +104,7 @@ struct Connector {
 pub(super) struct Connection {
     requests: SendRequest<Body>,
     ack_deadline: AckDeadline,
-    forwarding: Option<ForwardProxy>,
+    forwarding: Option<ViaForwardProxy>,
     /// Whether the server may treat further requests as those of a user who logged in.
     is_logged_in: bool,
     /// When the pool stops giving it out.
@@ -194,7 +194,7 @@ impl HttpClient {
         let logins = request.extensions().get().cloned();
         let logins: Option<&ConnectionLogins> = logins.as_ref();
         let question = question_for(request.uri().path());
-        let attempt = LoginAttempt::of(&request, self.dialer());
+        let attempt = ObservedRequest::of(&request, self.dialer());
         let sent = self.send_to(origin.clone(), request, logins).await;
         match sent.as_ref().map(Response::status) {
             Ok(status) if !says_down(status) => {
@@ -386,7 +386,7 @@ impl Connection {
             request.headers_mut().entry(HOST).or_insert(host);
         }
         match &self.forwarding {
-            Some(ForwardProxy { login }) => {
+            Some(ViaForwardProxy { login }) => {
                 via.add_to(request.headers_mut());
                 if let Some(login) = login {
                     request

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use self::http_proxy::HttpProxy;
 use self::routes::Routes;
-use self::socket::{Socket, keep_alive};
+use self::socket::{AckTimeoutSocket, keep_alive};
 use self::stream::Stream;
 use super::allowlist::{Allowlist, Forbidden};
 use super::host_dns;
@@ -150,12 +150,12 @@ pub struct Dialer {
 #[derive(Debug)]
 pub(super) struct DialedConnection {
     pub(super) stream: Stream,
-    pub(super) forwarding: Option<ForwardProxy>,
+    pub(super) forwarding: Option<ViaForwardProxy>,
 }
 
 /// Marks a connection to a forward proxy, which expects absolute URLs in requests.
 #[derive(Debug)]
-pub(super) struct ForwardProxy {
+pub(super) struct ViaForwardProxy {
     /// The `Proxy-Authorization` value.
     pub(super) login: Option<HeaderValue>,
 }
@@ -263,7 +263,7 @@ impl Dialer {
             )
         } else if let Some((proxy, stream)) = self.reach_proxy(origin, Some(trust)).await? {
             let login = proxy.login.clone();
-            (stream, Some(ForwardProxy { login }))
+            (stream, Some(ViaForwardProxy { login }))
         } else {
             (self.reach_directly(&origin.authority).await?, None)
         };
@@ -320,7 +320,12 @@ impl Dialer {
     ) -> Result<Stream, DialError> {
         let trust = trust.ok_or_else(|| needs_tls(proxy))?;
         let secured = trust
-            .handshake(proxy, Socket::new(stream), CONNECT_LIMIT, |config| config)
+            .handshake(
+                proxy,
+                AckTimeoutSocket::new(stream),
+                CONNECT_LIMIT,
+                |config| config,
+            )
             .await;
         let failed = |error| DialError::Refused(proxy.to_string(), io::Error::other(error));
         secured.map(Stream::tls).map_err(failed)

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use super::client::{Body, HttpClient, HttpError};
 use super::dial::CONNECT_LIMIT;
 use super::origin::Origin;
-use super::refusal_listener::{self, LoginAttempt};
+use super::refusal_listener::{self, ObservedRequest};
 
 const HTTP2: &[u8] = b"h2";
 /// Maximum size of a response head.
@@ -47,7 +47,7 @@ impl Http2Link {
         let Some(mut requests) = self.requests(client, &origin).await? else {
             return client.send(request).await;
         };
-        let attempt = LoginAttempt::of(&request, client.dialer());
+        let attempt = ObservedRequest::of(&request, client.dialer());
         if let Some(host) = request.headers_mut().remove(HOST) {
             let mut parts = request.uri().clone().into_parts();
             parts.authority = host.as_bytes().try_into().ok();

@@ -9,7 +9,7 @@
 //! - [`Dialer`] resolves a name (`lookup`) and connects, through an upstream proxy if [`Routes`] says so.
 //! - [`Allowlist`] confines a dialer to the upstreams that pods may reach.
 //! - [`ExpiringMap`] remembers for a while what upstreams have said, such as their authorizations.
-//! - [`RefusalListener`] hears of every response that may refuse a credential.
+//! - [`RefusalObserver`] hears of every response that may refuse a credential.
 //! - `health` records which upstreams are down, and tells them from slow ones.
 //! - `host_dns` asks the host's name servers while the DNS of a Kubernetes cluster is down.
 //! - `dial::socket` detects requests that TCP never acknowledges.
@@ -57,10 +57,12 @@ pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http2::Http2Link;
 pub use self::range_resume::{Resume, RetryPolicy};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
-pub use self::refusal_listener::{CallerRoots, LoginAttempt, RefusalListener};
+pub use self::refusal_listener::{CallerRoots, ObservedRequest, RefusalObserver};
 pub use self::response_class::{ResponseClass, classify};
 pub use self::tls::system_store::system_roots;
 pub use self::tls::trust::{OWN_CA_NAME, TrustError, crypto_provider, trusting};
 pub use self::tls::{TlsError, TlsTrust};
-pub use self::upstream_health::{Incident, Incidents, Occurrences, OutageReason, OutageTimeout};
+pub use self::upstream_health::{
+    FallbackTimeout, Incident, Incidents, Occurrences, StopWaitingReason,
+};
 pub use self::via::Via;

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::client::Connection;
 use super::origin::Origin;
-use crate::upstream_health::OutageTimeout;
+use crate::upstream_health::FallbackTimeout;
 
 /// Maximum number of idle connections per origin. The parts of a wide read end at about the same time.
 const MAX_PER_ORIGIN: usize = 128;
@@ -46,7 +46,7 @@ impl Pool {
 
     /// Waits for a connection that another request leaves, for a request whose own is slow to open.
     pub(super) async fn take_late(&self, origin: &Origin) -> Connection {
-        sleep(OutageTimeout::LATE).await;
+        sleep(FallbackTimeout::LATE).await;
         loop {
             if let Some(connection) = self.take(origin) {
                 return connection;

@@ -15,7 +15,7 @@ pub struct CallerRoots(pub Arc<[u8]>);
 
 /// A request with a credential, or one without that may be for a hub's file.
 #[derive(Debug)]
-pub struct LoginAttempt {
+pub struct ObservedRequest {
     /// Its method.
     pub method: Method,
     /// Its absolute URI.
@@ -28,18 +28,18 @@ pub struct LoginAttempt {
     pub allowlist: Option<Arc<Allowlist>>,
 }
 
-/// Hears of the [`LoginAttempt`]s that get a status from 400 to 499.
-pub trait RefusalListener: Send + Sync {
+/// Hears of the [`ObservedRequest`]s that get a status from 400 to 499.
+pub trait RefusalObserver: Send + Sync {
     /// Is called in the task that has sent the request. That task gets its response when the future ends.
     fn hear(
         self: Arc<Self>,
-        attempt: LoginAttempt,
+        attempt: ObservedRequest,
         status: StatusCode,
         headers: &HeaderMap,
     ) -> BoxFuture<'static, ()>;
 }
 
-impl LoginAttempt {
+impl ObservedRequest {
     pub(super) fn of<B>(request: &Request<B>, dialer: &Dialer) -> Option<Box<Self>> {
         let (mut login, uri) = (request.headers().get(AUTHORIZATION).cloned(), request.uri());
         match &mut login {
@@ -59,7 +59,7 @@ impl LoginAttempt {
 
 /// The work of the listener, if `answer` concerns it.
 pub(super) fn report<B>(
-    attempt: Option<Box<LoginAttempt>>,
+    attempt: Option<Box<ObservedRequest>>,
     answer: &Response<B>,
     dialer: &Dialer,
 ) -> Option<BoxFuture<'static, ()>> {

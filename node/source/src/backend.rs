@@ -4,13 +4,13 @@ use dfnode_tracker::SourceFailure;
 use url::Url;
 
 use super::listing::Page;
-use super::sign::HttpRules;
-use super::unconditional_ranges::Ranged;
+use super::sign::HttpDialect;
+use super::unconditional_ranges::RangeReadable;
 use crate::request::metadata_requests::Requester;
 use crate::response::failure::SourceFuture;
 
 /// One kind of source.
-pub(crate) trait Backend: HttpRules {
+pub(crate) trait Backend: HttpDialect {
     /// The URL scheme that selects this backend.
     fn scheme(&self) -> &'static str;
 
@@ -24,7 +24,7 @@ pub(crate) trait Backend: HttpRules {
     fn resolve(&self, url: &Url) -> Result<Url, SourceFailure>;
 
     /// The reader for a source that has no conditional ranges. By default the HTTP reader reads the resolved URL.
-    fn ranged<'a>(&self, _asker: Requester<'a>) -> Option<Box<dyn Ranged + 'a>> {
+    fn ranged<'a>(&self, _asker: Requester<'a>) -> Option<Box<dyn RangeReadable + 'a>> {
         None
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin};
 use dfnode_http::{
-    Allowlist, CallerRoots, DialConfig, Dialer, HttpClient, HttpError, OutageReason, OutageTimeout,
-    Routes, TlsTrust, TrustError, UnusableProxy,
+    Allowlist, CallerRoots, DialConfig, Dialer, FallbackTimeout, HttpClient, HttpError, Routes,
+    StopWaitingReason, TlsTrust, TrustError, UnusableProxy,
 };
 use dfnode_tracker::SourceFailure;
 use http_body_util::BodyExt as _;
@@ -174,7 +174,11 @@ impl Client {
     }
 
     /// See [`HttpClient::outage_reason`]. It never returns for a URL that no web server serves.
-    pub(super) async fn outage_reason(&self, url: &Url, wait: OutageTimeout) -> OutageReason {
+    pub(super) async fn outage_reason(
+        &self,
+        url: &Url,
+        wait: FallbackTimeout,
+    ) -> StopWaitingReason {
         match Origin::of_url(url) {
             Some(origin) => self.http.outage_reason(&origin, url.path(), wait).await,
             None => std::future::pending().await,

@@ -70,7 +70,10 @@ impl Held {
 pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
     let range = one_value(headers, &header::CONTENT_RANGE, ContentRange::parse);
     if status == StatusCode::RANGE_NOT_SATISFIABLE {
-        let is_empty = matches!(range, SingleValue::Is(ContentRange { total: Some(0), .. }));
+        let is_empty = matches!(
+            range,
+            SingletonHeader::Is(ContentRange { total: Some(0), .. })
+        );
         return if is_empty { Held::Empty } else { Held::Nothing };
     }
     if !status.is_success() || status == StatusCode::ACCEPTED {
@@ -84,29 +87,29 @@ pub fn held(status: StatusCode, headers: &HeaderMap) -> Held {
     }
     // Any transfer coding overrides `Content-Length`.
     let length = if headers.contains_key(header::TRANSFER_ENCODING) {
-        SingleValue::Absent
+        SingletonHeader::Absent
     } else {
         one_value(headers, &header::CONTENT_LENGTH, number)
     };
     match (range, length) {
-        (_, SingleValue::Unclear)
-        | (SingleValue::Unclear | SingleValue::Is(ContentRange { span: None, .. }), _) => {
+        (_, SingletonHeader::Unclear)
+        | (SingletonHeader::Unclear | SingletonHeader::Is(ContentRange { span: None, .. }), _) => {
             Held::Unclear
         }
-        (SingleValue::Absent, _) if status == StatusCode::PARTIAL_CONTENT => Held::Unclear,
-        (SingleValue::Absent, SingleValue::Absent) => Held::Whole { length: None },
-        (SingleValue::Absent, SingleValue::Is(length)) => Held::Whole {
+        (SingletonHeader::Absent, _) if status == StatusCode::PARTIAL_CONTENT => Held::Unclear,
+        (SingletonHeader::Absent, SingletonHeader::Absent) => Held::Whole { length: None },
+        (SingletonHeader::Absent, SingletonHeader::Is(length)) => Held::Whole {
             length: Some(length),
         },
         (
-            SingleValue::Is(ContentRange {
+            SingletonHeader::Is(ContentRange {
                 span: Some((first, last)),
                 total,
             }),
             length,
         ) => match length {
-            SingleValue::Is(length) if last - first != length.wrapping_sub(1) => Held::Unclear,
-            SingleValue::Is(_) | SingleValue::Absent | SingleValue::Unclear => {
+            SingletonHeader::Is(length) if last - first != length.wrapping_sub(1) => Held::Unclear,
+            SingletonHeader::Is(_) | SingletonHeader::Absent | SingletonHeader::Unclear => {
                 Held::Part { first, last, total }
             }
         },
@@ -127,7 +130,7 @@ pub(super) fn is_transfer_coded(headers: &HeaderMap) -> bool {
 }
 
 /// A header that must have one value.
-enum SingleValue<T> {
+enum SingletonHeader<T> {
     Absent,
     Is(T),
     /// The header is invalid or has conflicting values.
@@ -139,17 +142,17 @@ fn one_value<T: PartialEq>(
     headers: &HeaderMap,
     name: &HeaderName,
     parse: impl Fn(&str) -> Option<T>,
-) -> SingleValue<T> {
-    let mut found = SingleValue::Absent;
+) -> SingletonHeader<T> {
+    let mut found = SingletonHeader::Absent;
     let values = headers.get_all(name).into_iter();
     for text in values.flat_map(|value: &HeaderValue| value.to_str().unwrap_or("?").split(',')) {
         let Some(value) = parse(text.trim()) else {
-            return SingleValue::Unclear;
+            return SingletonHeader::Unclear;
         };
         match &found {
-            SingleValue::Is(known) if *known != value => return SingleValue::Unclear,
-            SingleValue::Absent | SingleValue::Is(_) | SingleValue::Unclear => {
-                found = SingleValue::Is(value);
+            SingletonHeader::Is(known) if *known != value => return SingletonHeader::Unclear,
+            SingletonHeader::Absent | SingletonHeader::Is(_) | SingletonHeader::Unclear => {
+                found = SingletonHeader::Is(value);
             }
         }
     }

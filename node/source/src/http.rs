@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::origin::Origin;
-use dfnode_http::{OutageReason, OutageTimeout, Routes};
+use dfnode_http::{FallbackTimeout, Routes, StopWaitingReason};
 use dfnode_tracker::{Extent, Meta, SourceFailure, SourceHead, Validators};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
@@ -41,8 +41,8 @@ use super::held::{Held, held};
 use super::hubs::{Expected, Hub};
 use super::parent::Parents;
 use super::request::{ReadRequest, SourceRequest};
-use super::response::{FirstResponse, Response};
-use super::sign::{HttpRules, Signer};
+use super::response::{CallerSuppliedResponse, Response};
+use super::sign::{HttpDialect, Signer};
 use super::{SourceSetupError, is_web};
 use crate::request::auth::Auth;
 use crate::request::headers::of_caller;
@@ -68,7 +68,7 @@ const STORE_MARKS: [&str; 3] = [
 /// Where a resource is served over HTTP(S), and the backend that signs requests for it.
 pub(crate) struct Endpoint {
     pub(crate) url: Url,
-    pub(crate) backend: &'static dyn HttpRules,
+    pub(crate) backend: &'static dyn HttpDialect,
 }
 
 /// The connections and hints that all reads share.
@@ -225,7 +225,7 @@ pub(super) struct RequestContext<'a> {
     http: &'a HttpReader,
     request: &'a SourceRequest,
     expected: Option<&'a Expected>,
-    first_response: Option<&'a FirstResponse>,
+    first_response: Option<&'a CallerSuppliedResponse>,
     signer: Signer<'a>,
     recipient: ReasonOwner<'a>,
     has_secrets: bool,
@@ -296,7 +296,7 @@ impl RequestContext<'_> {
         self.http.patience
     }
 
-    pub(super) async fn outage_reason(&self, wait: OutageTimeout) -> OutageReason {
+    pub(super) async fn outage_reason(&self, wait: FallbackTimeout) -> StopWaitingReason {
         self.client.outage_reason(&self.start.url, wait).await
     }
 

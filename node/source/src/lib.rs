@@ -52,10 +52,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::limits::Meter;
+use dfnode_base::limits::TransferLimiter;
 use dfnode_base::metrics::Metrics;
 use dfnode_gossip::PeerId;
-use dfnode_http::{HttpClient, OutageReason, OutageTimeout, Routes};
+use dfnode_http::{FallbackTimeout, HttpClient, Routes, StopWaitingReason};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
@@ -72,12 +72,12 @@ pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
 pub use self::content_name::{ContentName, authority};
 use self::control::ResponseMeter;
-pub use self::control::{ConnectionCaps, Gate, Reply, Responder, Urgency};
+pub use self::control::{AnsweredBy, ConnectionCaps, Gate, RequestOutcome, Urgency};
 use self::events::Redirects;
 pub use self::events::{Confirmed, HeadAt, SourceEvent};
 pub use self::held::{Held, held};
 use self::http::{Endpoint, HttpReader};
-use self::hubs::{Grants, Listings, Lookups};
+use self::hubs::{Grants, ListingCache, RecentFolders};
 pub use self::listing::{Entry, Page};
 use self::parent::{ParentConfig, Parents};
 pub use self::redact::Redacted;
@@ -96,7 +96,7 @@ pub use self::response::refusal_reasons::{one_line, reason_of};
 pub use self::response::resumable::{ReadStep, ResumableRead};
 pub use self::response::retry_after::Pause;
 pub use self::response::validators::{is_from_own_url, settles_in};
-pub use self::response::{FirstResponse, RedirectHead};
+pub use self::response::{CallerSuppliedResponse, RedirectHead};
 pub use self::sign::RingCrypto;
 pub use self::unconditional_ranges::FileStat;
 
@@ -110,9 +110,9 @@ const FORBIDDEN_PROBE_PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 pub struct Source {
     http: Arc<HttpReader>,
-    listings: Arc<Listings>,
+    listings: Arc<ListingCache>,
     grants: Arc<Grants>,
-    lookups: Arc<Lookups>,
+    lookups: Arc<RecentFolders>,
 }
 
 impl Source {
@@ -160,7 +160,7 @@ impl Source {
                 .limits
                 .iter()
                 .cloned()
-                .map(Meter::new)
+                .map(TransferLimiter::new)
                 .collect(),
             patience: self.http.patience,
             flow: None,
@@ -229,7 +229,11 @@ impl Source {
 
     /// Returns when something may stand in for the answer of the request's server. Run it beside the request.
     #[doc(hidden)]
-    pub async fn outage_reason(&self, request: &ReadRequest, wait: OutageTimeout) -> OutageReason {
+    pub async fn outage_reason(
+        &self,
+        request: &ReadRequest,
+        wait: FallbackTimeout,
+    ) -> StopWaitingReason {
         // Only the server matters, but only a file has a web address.
         let mut file = request.what.url.clone();
         if file.path().ends_with('/') {

@@ -94,9 +94,9 @@ impl Entry {
 
 /// Counts the memory that the entries of a page take.
 #[derive(Default)]
-pub(crate) struct PageBudget(usize);
+pub(crate) struct PageMemoryBudget(usize);
 
-impl PageBudget {
+impl PageMemoryBudget {
     pub(crate) fn spend(&mut self, text_bytes: usize) -> Result<(), SourceFailure> {
         self.0 += size_of::<Entry>() + text_bytes;
         if self.0 > MAX_ENTRIES_BYTES {
@@ -112,7 +112,7 @@ impl PageBudget {
 
 /// Collects the entries of a page.
 pub(crate) fn bounded(entries: impl Iterator<Item = Entry>) -> Result<Vec<Entry>, SourceFailure> {
-    let mut budget = PageBudget::default();
+    let mut budget = PageMemoryBudget::default();
     entries
         .map(|entry| budget.spend_on(&entry).map(|()| entry))
         .collect()

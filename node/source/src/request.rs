@@ -26,11 +26,11 @@ use super::hubs::{Expected, Hub};
 use super::pack::Pack;
 use super::parent::Parents;
 use super::parent::protocol::FallbackReason;
-use super::parts::Role;
+use super::parts::RequestKind;
 use super::redact::Redacted;
-use super::response::FirstResponse;
+use super::response::CallerSuppliedResponse;
 use crate::backends::url_parts::{has_ticket, is_web};
-use crate::caller_source::CallerSource;
+use crate::caller_source::CallerSourceHandle;
 use crate::content_name::ContentName;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
@@ -70,8 +70,8 @@ pub struct ReadRequest {
     pub(crate) what: SourceRequest,
     pub(crate) auth: Option<Auth>,
     pub(crate) allowlist: Option<Arc<Allowlist>>,
-    pub(crate) first_response: Option<FirstResponse>,
-    pub(crate) supply: Option<CallerSource>,
+    pub(crate) first_response: Option<CallerSuppliedResponse>,
+    pub(crate) supply: Option<CallerSourceHandle>,
     pub(crate) pack: Option<Arc<Pack>>,
     read_ahead_limit: Option<Arc<AtomicU64>>,
     pub(crate) parents: Option<Arc<Parents>>,
@@ -88,7 +88,7 @@ pub struct ReadRequest {
     pub(crate) can_log_in: bool,
     pub(crate) received: Option<Arc<AtomicU64>>,
     pub(crate) public: Option<Arc<AtomicBool>>,
-    pub(crate) role: Role,
+    pub(crate) role: RequestKind,
     /// The offset at which a part ends.
     pub(crate) to: u64,
 }
@@ -115,7 +115,7 @@ impl ReadRequest {
             can_log_in: false,
             received: None,
             public: None,
-            role: Role::Whole,
+            role: RequestKind::Whole,
             to: u64::MAX,
         }
     }
@@ -163,7 +163,7 @@ impl ReadRequest {
     /// Lets a probe begin with a response that the caller already has.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_first_response(mut self, response: Option<FirstResponse>) -> Self {
+    pub fn with_first_response(mut self, response: Option<CallerSuppliedResponse>) -> Self {
         self.first_response = response;
         self
     }
@@ -171,7 +171,7 @@ impl ReadRequest {
     /// Reads the caller's file or helper instead of a server.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_supply(mut self, supply: Option<CallerSource>) -> Self {
+    pub fn with_supply(mut self, supply: Option<CallerSourceHandle>) -> Self {
         self.supply = supply;
         self
     }

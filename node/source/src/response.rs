@@ -32,14 +32,14 @@ pub(super) type Response = hyper::Response<Body>;
 ///
 /// The request must have asked for a range from the first byte, with the read's URL and headers.
 #[derive(Clone, Default)]
-pub struct FirstResponse(Arc<Mutex<Option<Redirected>>>);
+pub struct CallerSuppliedResponse(Arc<Mutex<Option<Redirected>>>);
 
 /// A response, and the redirects that have led to it.
 type Redirected = (Response, Vec<RedirectHead>);
 /// The status and the headers of a redirect.
 pub type RedirectHead = (StatusCode, HeaderMap);
 
-impl FirstResponse {
+impl CallerSuppliedResponse {
     /// Keeps a response whose body is unread.
     pub fn put(&self, response: hyper::Response<Body>) {
         *self.0.lock() = Some((response, Vec::new()));
@@ -62,7 +62,7 @@ impl FirstResponse {
     }
 }
 
-impl fmt::Debug for FirstResponse {
+impl fmt::Debug for CallerSuppliedResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("FirstResponse(…)")
     }

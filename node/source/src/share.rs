@@ -37,7 +37,7 @@ impl fmt::Debug for Key {
 /// `dfnode://blake3/HEX`, with a further `/` for a folder and `?key=HEX` if it is secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Address {
+pub struct DigestAddress {
     /// The digest of the file, or of the folder's list.
     pub digest: [u8; 32],
     /// Whether the content is the list of a folder.
@@ -61,14 +61,14 @@ pub struct VersionLabel(String);
 #[serde(rename_all = "kebab-case")]
 pub enum Target {
     /// One version.
-    Address(Address),
+    Address(DigestAddress),
     /// The newest version.
     Name(Name),
     /// The newest version with this label, written `NAME@LABEL`.
     Labelled(Name, VersionLabel),
 }
 
-impl Address {
+impl DigestAddress {
     /// The address that `url` is, if it is one.
     pub fn of(url: &Url) -> Option<Self> {
         is_share(url).then(|| url.as_str().parse().ok())?
@@ -158,7 +158,7 @@ fn bytes_of<const N: usize>(digits: &str) -> Option<[u8; N]> {
     hex::decode(digits).ok()?.try_into().ok()
 }
 
-impl FromStr for Address {
+impl FromStr for DigestAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -225,7 +225,7 @@ impl FromStr for Target {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for DigestAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (digits, end) = (hex::encode(self.digest), self.is_folder.then_some("/"));
         write!(f, "{SCHEME}://{ALGORITHM}/{digits}{}", end.unwrap_or(""))?;
@@ -264,13 +264,13 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(Address, Name, VersionLabel);
+as_text!(DigestAddress, Name, VersionLabel);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn address(end: &str) -> Result<Address, String> {
+    fn address(end: &str) -> Result<DigestAddress, String> {
         format!("dfnode://blake3/{}{end}", "ab".repeat(32)).parse()
     }
 
@@ -280,7 +280,7 @@ mod tests {
         for end in ["", "/", &key, &format!("/{key}")] {
             let address = address(end).unwrap();
             assert!(address.to_string().ends_with(&format!("abab{end}")));
-            assert_eq!(Address::of(&address.url()), Some(address));
+            assert_eq!(DigestAddress::of(&address.url()), Some(address));
         }
         for end in ["a", "//", "/x", "?key=01", "?", "#x"] {
             assert!(address(end).is_err(), "{end}");

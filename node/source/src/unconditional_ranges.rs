@@ -61,7 +61,7 @@ impl FileStat {
 }
 
 /// A file at such a source.
-pub(crate) trait Ranged: Send + Sync {
+pub(crate) trait RangeReadable: Send + Sync {
     /// Describes the file as it is now.
     fn describe(&self) -> SourceFuture<'_, FileStat>;
 

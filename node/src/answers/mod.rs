@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use self::table::{Answer, Asker, Outcome, Table};
-use crate::callbacks::notifications::Notifications;
+use crate::callbacks::notifications::LoopSharedState;
 use crate::host_local::strip_host_marker;
 
 /// The pause after a failure to save.
@@ -82,7 +82,7 @@ pub(crate) struct Answers {
     loaded: u64,
     clock: SteadyClock,
     credential_key: [u8; 32],
-    news: Arc<Notifications>,
+    news: Arc<LoopSharedState>,
     /// The responses from which a job has built a public pack. Each confirms its file once, when the job takes that out.
     pub(crate) packed: ExpiringMap<TaskId, (ContentResponse, Freshness)>,
     /// Signals every change.
@@ -115,7 +115,7 @@ impl Answers {
         data: &Path,
         clock: SteadyClock,
         credential_key: [u8; 32],
-        news: Arc<Notifications>,
+        news: Arc<LoopSharedState>,
     ) -> Self {
         let path = data.join(log::FILE);
         let table = log::load(&path);

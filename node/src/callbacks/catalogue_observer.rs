@@ -9,7 +9,7 @@ use dfnode_source::Page;
 use dfnode_store::Store;
 use futures::future::BoxFuture;
 
-use crate::host_local::HostLocal;
+use crate::host_local::HostLocalClassifier;
 
 /// Learns of a source's response before the caller does. Each request has its final endpoint and credentials. For a
 /// client of the proxy, `user` is `None`.
@@ -32,7 +32,7 @@ pub trait Observer: Any + Send + Sync {
 pub struct ObserverHandle {
     pub(crate) data: PathBuf,
     pub(crate) store: Weak<Store>,
-    pub(crate) host: Arc<HostLocal>,
+    pub(crate) host: Arc<HostLocalClassifier>,
 }
 
 impl ObserverHandle {

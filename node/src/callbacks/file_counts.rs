@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 /// Corrects a count in which each task is one file.
-pub trait FileCounts: Debug + Send + Sync {
+pub trait FileCountCorrector: Debug + Send + Sync {
     /// The number of users' files in a cache that has this many `counted` ones. Blocking.
     fn correct(&self, counted: u64) -> u64;
 }

@@ -9,12 +9,12 @@ use tokio::sync::{Mutex, Notify, mpsc};
 
 use crate::bypassed_versions::UncachedResponses;
 use crate::callbacks::back_to_source::LoopHeartbeat;
-use crate::callbacks::file_counts::FileCounts;
+use crate::callbacks::file_counts::FileCountCorrector;
 use crate::callbacks::pin_holders::Holders;
-use crate::callbacks::unpacker::Unpacker;
+use crate::callbacks::unpacker::PackedFileActions;
 use crate::telemetry::counters::Counter;
-use crate::telemetry::display_names::Names;
-use crate::telemetry::distances::Distances;
+use crate::telemetry::display_names::HostAndUserNames;
+use crate::telemetry::distances::PeerRoundTrips;
 use crate::telemetry::journal::Journal;
 use crate::telemetry::log_bursts::Bursts;
 
@@ -23,19 +23,19 @@ const MAX_WAITING_HINTS: usize = 256;
 
 /// Carries news between the driver's loop and the program.
 #[derive(Debug)]
-pub(crate) struct Notifications {
+pub(crate) struct LoopSharedState {
     pub(crate) members: Notify,
     /// Signals that a version is whole while an earlier one is held.
     pub(crate) successors: Notify,
     pub(crate) holders: OnceLock<Box<dyn Holders>>,
-    pub(crate) file_counts: OnceLock<Box<dyn FileCounts>>,
-    pub(crate) unpacker: OnceLock<Box<dyn Unpacker>>,
-    pub(crate) names: Names,
+    pub(crate) file_counts: OnceLock<Box<dyn FileCountCorrector>>,
+    pub(crate) unpacker: OnceLock<Box<dyn PackedFileActions>>,
+    pub(crate) names: HostAndUserNames,
     pub(crate) journal: Journal,
     pub(crate) uncached: UncachedResponses,
     /// The bytes of the blocks that a parent cluster has supplied.
     pub(crate) from_parent: Counter,
-    pub(crate) distances: Distances,
+    pub(crate) distances: PeerRoundTrips,
     pub(crate) incidents: Arc<Incidents>,
     pub(crate) bursts: Bursts,
     pub(crate) heartbeat: LoopHeartbeat,
@@ -43,7 +43,7 @@ pub(crate) struct Notifications {
     pub(crate) waiting_hints: Mutex<mpsc::Receiver<(PeerId, Bytes)>>,
 }
 
-impl Notifications {
+impl LoopSharedState {
     pub(crate) fn new(incidents: Arc<Incidents>) -> Self {
         let (hints, waiting) = mpsc::channel(MAX_WAITING_HINTS);
         Self {
@@ -52,11 +52,11 @@ impl Notifications {
             holders: OnceLock::new(),
             file_counts: OnceLock::new(),
             unpacker: OnceLock::new(),
-            names: Names::default(),
+            names: HostAndUserNames::default(),
             journal: Journal::default(),
             uncached: UncachedResponses::new(),
             from_parent: Counter::default(),
-            distances: Distances::default(),
+            distances: PeerRoundTrips::default(),
             incidents,
             bursts: Bursts::default(),
             heartbeat: LoopHeartbeat::default(),

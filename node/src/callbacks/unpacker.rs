@@ -10,7 +10,7 @@ use dfnode_tracker::{Meta, TaskId, VersionId};
 use futures::future::BoxFuture;
 
 /// A file that has been read from a pack, and verified.
-pub(crate) struct Unpacked {
+pub(crate) struct UnpackedFile {
     /// The pack and its version, unless that has failed.
     pub(crate) from: Option<(TaskId, VersionId)>,
     pub(crate) task: TaskId,
@@ -20,7 +20,7 @@ pub(crate) struct Unpacked {
 }
 
 /// What the driver needs done for a file that may be in packs. The futures do all the work.
-pub(crate) trait Unpacker: Debug + Send + Sync {
+pub(crate) trait PackedFileActions: Debug + Send + Sync {
     /// Has the members unpack the file of a download that would fail. Returns whether one has it.
     fn ask_members(&self, request: Arc<Fetch>) -> BoxFuture<'static, bool>;
 

@@ -5,7 +5,7 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use dfnode_store::outside::Descriptor;
+use dfnode_store::outside::UntrustedFd;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -53,7 +53,7 @@ pub(super) struct Channel {
     takes_files: bool,
     /// Whether to accept one file from a caller, as `offered`.
     pub(super) expects_file: bool,
-    pub(super) offered: Option<Descriptor>,
+    pub(super) offered: Option<UntrustedFd>,
 }
 
 impl Channel {
@@ -148,7 +148,7 @@ impl Channel {
         } = self;
         let taken = stream
             .async_io(Interest::READABLE, || {
-                if *takes_files || *expects_file && Descriptor::is_welcome() {
+                if *takes_files || *expects_file && UntrustedFd::is_welcome() {
                     receive_with_files(stream.as_fd(), buffer, files)
                 } else {
                     receive(stream.as_fd(), buffer)

@@ -19,12 +19,12 @@ use super::Service;
 use super::channel::{Channel, FrameError};
 use super::limiter::{ConnectionPermit, Limiter};
 use super::listener::ControlListener;
-use super::unmapped_users::UnmappedUsers;
+use super::unmapped_users::SyntheticUids;
 use super::wire::{
     DownloadEvent, MAX_REPLY_BYTES, MAX_REQUEST_BYTES, NO_SUCH_REQUEST, Reply, Request, decode,
     encode,
 };
-use crate::ops::{AnnounceRemoval, Call, Principal, Right, StopOperation, may};
+use crate::ops::{AnnounceRemoval, Call, Principal, Right, StopNode, may};
 
 /// The limit on connections of all users together.
 const MAX_CONNECTIONS: usize = 4096;
@@ -95,7 +95,7 @@ pub async fn serve<S: Service>(
 #[derive(Debug, Clone)]
 pub(super) struct Server {
     owner: Caller,
-    unmapped_users: Arc<UnmappedUsers>,
+    unmapped_users: Arc<SyntheticUids>,
     connections: Arc<Limiter>,
     downloads: Arc<Limiter>,
 }
@@ -105,7 +105,7 @@ impl Server {
     pub(super) fn of(owner: Caller) -> Self {
         Self {
             owner,
-            unmapped_users: Arc::new(UnmappedUsers::here()),
+            unmapped_users: Arc::new(SyntheticUids::here()),
             connections: Limiter::new(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_USER),
             downloads: Limiter::new(MAX_DOWNLOADS, MAX_DOWNLOADS_PER_USER),
         }
@@ -273,7 +273,7 @@ impl Connection {
     }
 
     async fn shutdown<S: Service>(&mut self, service: &S) -> Result<(), Disconnected> {
-        if let Err(error) = may::<StopOperation>(self.principal()) {
+        if let Err(error) = may::<StopNode>(self.principal()) {
             return self.refuse(error.message).await;
         }
         info!(uid = self.caller.uid, "asked to stop");

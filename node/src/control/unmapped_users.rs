@@ -18,13 +18,13 @@ const IDS: Range<u32> = 0xF000_0000..0xFFFF_0000;
 
 /// Assigns synthetic ids to unmapped callers.
 #[derive(Debug)]
-pub(super) struct UnmappedUsers {
+pub(super) struct SyntheticUids {
     /// The overflow id, or `None` if all users are mapped.
     nobody: Option<u32>,
     next: AtomicU32,
 }
 
-impl UnmappedUsers {
+impl SyntheticUids {
     /// Reads the mapping of this process's user namespace.
     pub(super) fn here() -> Self {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
@@ -59,9 +59,9 @@ mod tests {
     #[test]
     fn unmapped_users_get_distinct_ids() {
         let [nobody, user] = [65_534, 1000].map(|uid| Caller { uid });
-        let host = UnmappedUsers::of("         0          0 4294967295\n", "65534\n");
+        let host = SyntheticUids::of("         0          0 4294967295\n", "65534\n");
         assert_eq!(host.identify(nobody), nobody);
-        let container = UnmappedUsers::of("0 1000 1\n1 100000 65536\n", "65534\n");
+        let container = SyntheticUids::of("0 1000 1\n1 100000 65536\n", "65534\n");
         assert_eq!(container.identify(user), user);
         let [one, other] = [0, 1].map(|_| container.identify(nobody));
         assert!(one != other && one != nobody && other != nobody);

@@ -13,7 +13,7 @@ use dfnode_api::principal::Principal;
 use dfnode_gossip::{EventKind, Member, Now, PeerId, PublishError, Subject};
 use dfnode_store::outside::{HashedFile, OfferError, Refusal};
 use dfnode_store::version_id;
-use dfnode_tracker::{BackToSource, TaskId, VersionId};
+use dfnode_tracker::{BackToSourceReason, TaskId, VersionId};
 use dfnode_transport::Transport;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -21,10 +21,10 @@ use tokio::time::Instant;
 use super::views::Views;
 use super::{DownloadJob, Driver, legacy_host_local};
 use crate::Warning;
-use crate::callbacks::unpacker::Unpacked;
+use crate::callbacks::unpacker::UnpackedFile;
 use crate::checkup::ClusterView;
-use crate::offered_files::Adoption;
-use crate::replica::Replica;
+use crate::offered_files::VerifiedFile;
+use crate::replica::ReplicaRequest;
 use crate::sparse::ClusterCopies;
 use crate::telemetry::pieces::PieceList;
 
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     /// Note that the proxy has relayed this version, which the source named at that time.
     Relayed(TaskId, VersionId, Instant),
     /// Say whether a slow download may read the source.
-    Detour(Option<TaskId>, BackToSource, oneshot::Sender<bool>),
+    Detour(Option<TaskId>, BackToSourceReason, oneshot::Sender<bool>),
     /// Report the node's status.
     Status(oneshot::Sender<Status>),
     /// List the node's current problems.
@@ -75,7 +75,7 @@ pub(crate) enum Command {
     /// Send a member a hint.
     SendHint(PeerId, Bytes),
     /// Copy a task from peers.
-    Replicate(Box<Replica>, oneshot::Sender<Result<(), GetError>>),
+    Replicate(Box<ReplicaRequest>, oneshot::Sender<Result<(), GetError>>),
     /// Offer peers a version under its own id.
     OfferVersion(TaskId, VersionId, oneshot::Sender<bool>),
     /// Remove the earlier versions of a task that are not needed.
@@ -89,9 +89,9 @@ pub(crate) enum Command {
     /// Make a file of this host a task.
     Offer(Box<HashedFile>, oneshot::Sender<Result<(), OfferError>>),
     /// Make a caller's verified file the content of its task.
-    Adopt(Box<Adoption>, oneshot::Sender<Result<(), Refusal>>),
+    Adopt(Box<VerifiedFile>, oneshot::Sender<Result<(), Refusal>>),
     /// Make a file from a pack a task.
-    Unpack(Box<Unpacked>, oneshot::Sender<Option<()>>),
+    Unpack(Box<UnpackedFile>, oneshot::Sender<Option<()>>),
     /// Tell a task's coordinator again that this node has it.
     RegisterHeld(TaskId),
     /// Make the copies of a file public, if its latest answer says so.

@@ -29,16 +29,16 @@ use super::idle_timer::Activity;
 use super::memory_windows::Windows;
 use super::stats::{BypassReason, Stats};
 use crate::answers::Answers;
-use crate::callbacks::notifications::Notifications;
+use crate::callbacks::notifications::LoopSharedState;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
-use crate::host_local::HostLocal;
-use crate::removal_events::Removals;
+use crate::host_local::HostLocalClassifier;
+use crate::removal_events::RemovalHistory;
 use crate::settings::Settings;
-use crate::traces::Traces;
+use crate::traces::OptionalTracer;
 
 /// Handles to the sockets, the disk and the counters.
-pub(crate) struct DriverContext {
+pub(crate) struct SharedHandles {
     pub(crate) me: PeerId,
     pub(crate) identity: Identity,
     pub(crate) data: PathBuf,
@@ -48,13 +48,13 @@ pub(crate) struct DriverContext {
     pub(crate) compression: Arc<Compression>,
     pub(crate) source: Source,
     pub(crate) parents: Option<Arc<Parents>>,
-    pub(crate) here: Arc<HostLocal>,
+    pub(crate) here: Arc<HostLocalClassifier>,
     pub(crate) limits: Limits,
     pub(crate) policy: Arc<Policy>,
-    pub(crate) removals: Arc<Removals>,
+    pub(crate) removals: Arc<RemovalHistory>,
     pub(crate) answers: Arc<Answers>,
-    pub(crate) news: Arc<Notifications>,
-    pub(crate) traces: Arc<Traces>,
+    pub(crate) news: Arc<LoopSharedState>,
+    pub(crate) traces: Arc<OptionalTracer>,
     /// Keys the hashes of callers' credentials; equal in the whole cluster.
     pub(crate) credential_key: [u8; 32],
     /// The live settings. Never hold a borrow across an `await`.
@@ -107,7 +107,7 @@ impl Limits {
     }
 }
 
-impl DriverContext {
+impl SharedHandles {
     /// Brings the limiters and the store in line with the settings, and returns those.
     pub(crate) fn apply_settings(&self) -> Settings {
         let settings = self.settings.borrow().clone();
@@ -157,14 +157,14 @@ pub(super) struct StateMachines {
 
 /// The shared handles, and the way back to the part of the driver whose reports are `R`. Cheap to clone.
 pub(super) struct Context<R> {
-    shared: Arc<DriverContext>,
+    shared: Arc<SharedHandles>,
     send: Arc<dyn Fn(R) -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
 impl<R: 'static> Context<R> {
     /// The reports of all parts travel in one channel, which keeps their order.
     pub(super) fn new<All: Send + 'static>(
-        shared: &Arc<DriverContext>,
+        shared: &Arc<SharedHandles>,
         channel: &mpsc::Sender<All>,
         wrap: fn(R) -> All,
     ) -> Self {
@@ -204,9 +204,9 @@ impl<R> Clone for Context<R> {
 }
 
 impl<R> Deref for Context<R> {
-    type Target = DriverContext;
+    type Target = SharedHandles;
 
-    fn deref(&self) -> &DriverContext {
+    fn deref(&self) -> &SharedHandles {
         &self.shared
     }
 }

@@ -8,7 +8,7 @@ use dfnode_api::get::{Fetch, SourcePolicy};
 use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
-use super::context::DriverContext;
+use super::context::SharedHandles;
 use super::reads::ask;
 use super::tasks::Tasks;
 use crate::host_local;
@@ -33,7 +33,7 @@ pub(super) fn inherited(tasks: &Tasks, request: &Fetch) -> Option<LegacyTask> {
 
 impl LegacyTask {
     /// Returns the request for the unmarked task, unless the source has other content or denies it.
-    pub(super) async fn confirm(self, context: &DriverContext) -> Option<Fetch> {
+    pub(super) async fn confirm(self, context: &SharedHandles) -> Option<Fetch> {
         let Self { mut request, meta } = self;
         if request.source == SourcePolicy::Never {
             return Some(request);

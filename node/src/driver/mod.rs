@@ -49,7 +49,7 @@ use self::callers::Callers;
 pub(crate) use self::callers::{DownloadJob, has_host};
 pub(crate) use self::commands::Command;
 use self::context::{Context, StateMachines};
-pub(crate) use self::context::{DriverContext, Limits, NodeInfo};
+pub(crate) use self::context::{Limits, NodeInfo, SharedHandles};
 use self::exchange::Exchange;
 pub(crate) use self::idle_timer::Activity;
 pub(crate) use self::mesh::Joining;
@@ -81,7 +81,7 @@ pub(crate) struct Inputs {
 
 /// The loop's state.
 pub(crate) struct Driver {
-    context: Arc<DriverContext>,
+    context: Arc<SharedHandles>,
     inputs: Inputs,
     reports: mpsc::Receiver<Report>,
     machines: StateMachines,
@@ -101,7 +101,7 @@ enum Report {
     Tasks(tasks::Report),
     Exchange(exchange::Report),
     Reads(reads::Report),
-    Callers(callers::Report),
+    Callers(callers::BackgroundEvent),
 }
 
 /// One input to the loop.
@@ -116,7 +116,7 @@ enum Input {
 impl Driver {
     /// Creates a driver. Must be called within a tokio runtime.
     pub(crate) fn new(
-        context: DriverContext,
+        context: SharedHandles,
         gossip: Gossip,
         tracker: LocalTracker,
         joining: Joining,

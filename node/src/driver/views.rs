@@ -8,14 +8,14 @@ use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::TaskId;
 
 use super::callers::Callers;
-use super::context::{DriverContext, StateMachines};
+use super::context::{SharedHandles, StateMachines};
 use super::exchange::Exchange;
 use super::mesh::Mesh;
 use super::tasks::Tasks;
 
 /// A look at all parts of the driver.
 pub(super) struct Views<'a> {
-    pub(super) context: &'a DriverContext,
+    pub(super) context: &'a SharedHandles,
     pub(super) machines: &'a StateMachines,
     pub(super) mesh: &'a Mesh,
     pub(super) exchange: &'a Exchange,

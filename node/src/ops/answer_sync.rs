@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::ask;
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::{Call, OpError, OpErrorKind};
 use crate::answers::{Answers, SentAnswer};
 use crate::driver::Command;
@@ -41,7 +41,7 @@ const UPGRADE_PERIOD: Duration = Duration::from_mins(1);
 pub(crate) struct KeepAnswers(Vec<SentAnswer>);
 
 pub(super) async fn keep_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     KeepAnswers(mut answers): KeepAnswers,
 ) -> Result<(), OpError> {
@@ -62,7 +62,7 @@ struct SyncPosition {
 }
 
 /// Sends the changes until the node stops.
-pub(crate) async fn spread_answers(node: Weak<Operations>) {
+pub(crate) async fn spread_answers(node: Weak<HandlerContext>) {
     let Some(answers) = node.upgrade().map(|it| Arc::clone(&it.answers)) else {
         return;
     };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::checkup::DownMember;
 use crate::driver::Command;
@@ -57,7 +57,7 @@ pub struct Survey<T> {
 
 /// Like [`ask_all`], and also names the members that are down.
 pub(crate) async fn survey<O: Operation>(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     request: O,
 ) -> Result<Survey<O::Reply>, OpError> {
     let hosts = ask_all(&node, request).await?;
@@ -68,7 +68,7 @@ pub(crate) async fn survey<O: Operation>(
 
 /// Runs an operation on every live member, with this node as the principal. This node's own reply is the first.
 pub(crate) async fn ask_all<O: Operation>(
-    node: &Arc<Operations>,
+    node: &Arc<HandlerContext>,
     request: O,
 ) -> Result<Vec<HostReply<O::Reply>>, OpError> {
     let view = node.ask_driver(Command::ClusterView).await?;
@@ -130,7 +130,7 @@ fn printable(mut error: OpError) -> OpError {
 }
 
 /// Answers the requests of members until the transport stops.
-pub(crate) async fn serve_peers(node: Arc<Operations>, transport: Transport) {
+pub(crate) async fn serve_peers(node: Arc<HandlerContext>, transport: Transport) {
     let perform = move |peer, call: Call| {
         let node = Arc::clone(&node);
         async move { node.table.perform(Principal::Peer(peer), call).await }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
 use super::cluster::{HostReply, ask_all};
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::local::find_tasks;
 use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
@@ -87,7 +87,7 @@ pub enum RemoveCopies {
 }
 
 pub(super) async fn remove(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     RemoveEverywhere(what): RemoveEverywhere,
 ) -> Result<Result<ClusterRemoval, RemoveError>, OpError> {
@@ -97,7 +97,7 @@ pub(super) async fn remove(
 
 /// Removes a file from all members. `ask` sends the request to each of them and returns their replies.
 pub(crate) async fn remove_by<F>(
-    node: &Operations,
+    node: &HandlerContext,
     mut what: TaskName,
     ask: impl FnOnce(RemoveCopies) -> F,
 ) -> Result<Result<ClusterRemoval, RemoveError>, OpError>
@@ -161,7 +161,7 @@ where
 }
 
 pub(super) async fn remove_copies(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     copies: RemoveCopies,
 ) -> Result<Removed, OpError> {
@@ -171,7 +171,7 @@ pub(super) async fn remove_copies(
 
 /// The copies that were asked for after `until_ms` stay, and count as in use.
 pub(crate) async fn remove_here(
-    node: &Operations,
+    node: &HandlerContext,
     copies: RemoveCopies,
     until_ms: u64,
 ) -> Result<Removed, OpError> {

@@ -14,7 +14,7 @@ use hyper::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
 use crate::answers::has_own_rule;
 use crate::packs;
@@ -31,7 +31,7 @@ pub struct ListFolder {
 
 /// Asks what a folder or a hub's file means while its source is down, and for the listing of that version.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Recall {
+pub struct ResolveStale {
     /// The folder or file.
     pub request: Fetch,
     /// The files that the caller wants.
@@ -40,7 +40,7 @@ pub struct Recall {
 
 /// Asks a source about a file without downloading it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Inspect {
+pub struct InspectFile {
     /// The file.
     pub request: Fetch,
 }
@@ -48,7 +48,7 @@ pub struct Inspect {
 /// Renews the caller's kept access to a hub's file that it has already. The reply says whether that is of any use in
 /// the file's repository.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct RenewAccess {
+pub struct RenewHubAccess {
     /// The file.
     pub request: Fetch,
 }
@@ -76,7 +76,7 @@ pub struct ReportBatch {
 }
 
 pub(super) fn report_batch(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     ReportBatch {
         request,
@@ -101,7 +101,7 @@ pub(super) fn report_batch(
 }
 
 pub(super) async fn takes_packs(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     TakesPacks { request, files }: TakesPacks,
 ) -> Result<bool, OpError> {
@@ -121,9 +121,9 @@ pub(super) fn uid_of(who: Principal) -> u32 {
 }
 
 pub(super) async fn inspect(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
-    Inspect { request }: Inspect,
+    InspectFile { request }: InspectFile,
 ) -> Result<Result<Inspection, GetError>, OpError> {
     let settings = node.settings.borrow().of_sources();
     let url = node.sources.name(settings.clone(), &request.url).await;
@@ -158,9 +158,9 @@ fn refusal_in(error: &GetError) -> Option<SourceFailure> {
 }
 
 pub(super) async fn renew_access(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
-    RenewAccess { request }: RenewAccess,
+    RenewHubAccess { request }: RenewHubAccess,
 ) -> Result<bool, OpError> {
     let settings = node.settings.borrow().of_sources();
     let Some(request) = node.sources.directed(settings, uid_of(who), request).await else {
@@ -170,9 +170,9 @@ pub(super) async fn renew_access(
 }
 
 pub(super) async fn recall(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
-    Recall { request, filters }: Recall,
+    ResolveStale { request, filters }: ResolveStale,
 ) -> Result<Option<(Page, StaleResolution)>, OpError> {
     let settings = node.settings.borrow().of_sources();
     Ok(Box::pin(
@@ -183,7 +183,7 @@ pub(super) async fn recall(
 }
 
 pub(super) async fn list(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     ListFolder { request, cursor }: ListFolder,
 ) -> Result<Result<Page, GetError>, OpError> {

@@ -18,44 +18,44 @@ use super::table::Table;
 use crate::Warning;
 use crate::answers::Answers;
 use crate::callbacks::catalogue_observer::Observer;
-use crate::callbacks::notifications::Notifications;
+use crate::callbacks::notifications::LoopSharedState;
 use crate::checkup::Checker;
 use crate::driver::{Command, Stats};
-use crate::host_local::HostLocal;
+use crate::host_local::HostLocalClassifier;
 use crate::offered_files::OutputOffers;
 use crate::packs::Packs;
-use crate::removal_events::Removals;
+use crate::removal_events::RemovalHistory;
 use crate::settings::Settings;
-use crate::sparse::RangeReaders;
-use crate::traces::Traces;
+use crate::sparse::RangeReadHistory;
+use crate::traces::OptionalTracer;
 
 /// Lists the program's problems, in the words that a principal may see.
 type Warnings = Box<dyn Fn(Principal) -> Vec<Warning> + Send + Sync>;
 
 /// A node's handlers, and the parts of the node that they work with.
-pub(crate) struct Operations {
+pub(crate) struct HandlerContext {
     /// Held while a shared file becomes a task, so that an equal file joins it and does not replace it.
     pub(crate) offering: tokio::sync::Mutex<()>,
     pub(crate) output_offers: OutputOffers,
     pub(crate) table: Table,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) checker: Checker,
-    pub(crate) host_local: Arc<HostLocal>,
+    pub(crate) host_local: Arc<HostLocalClassifier>,
     pub(crate) sources: Sources,
     pub(crate) parents: Option<Arc<dfnode_source::parent::Parents>>,
     pub(crate) settings: watch::Receiver<Settings>,
-    pub(crate) removals: Arc<Removals>,
+    pub(crate) removals: Arc<RemovalHistory>,
     pub(crate) answers: Arc<Answers>,
     pub(crate) notes: Arc<NoteStore>,
     pub(crate) store: std::sync::Weak<dfnode_store::Store>,
-    pub(crate) range_readers: RangeReaders,
+    pub(crate) range_readers: RangeReadHistory,
     pub(crate) silent: super::SilentMembers,
     pub(crate) packs: Packs,
     pub(crate) layers: watch::Receiver<super::Layers>,
     pub(crate) policy: Arc<Policy>,
-    pub(crate) news: Arc<Notifications>,
+    pub(crate) news: Arc<LoopSharedState>,
     pub(crate) stats: Arc<Stats>,
-    pub(crate) traces: Arc<Traces>,
+    pub(crate) traces: Arc<OptionalTracer>,
     pub(crate) data: PathBuf,
     pub(crate) metrics: Metrics,
     pub(crate) joined: CancellationToken,
@@ -68,7 +68,7 @@ pub(crate) struct Operations {
     pub(crate) observer: OnceLock<Arc<dyn Observer>>,
 }
 
-impl Operations {
+impl HandlerContext {
     /// Runs an operation that only looks. Returns the default value if the node is stopping.
     pub(crate) async fn view<O: Operation<Reply: Default>>(
         &self,
@@ -98,7 +98,7 @@ impl Operations {
     }
 }
 
-impl fmt::Debug for Operations {
+impl fmt::Debug for HandlerContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Operations(…)")
     }

@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{debug, info};
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
-use crate::driver::{Command, DriverContext};
+use crate::driver::{Command, SharedHandles};
 
 /// Asks what the node offers of containerd's layers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ use crate::driver::{Command, DriverContext};
 pub struct ShowLayers {}
 
 pub(super) async fn show(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     _: ShowLayers,
 ) -> Result<Layers, OpError> {
@@ -36,7 +36,11 @@ pub(super) async fn show(
 }
 
 /// Makes `file` the content of the task that its digest names, without a copy. A copy in the cache gives way to it.
-async fn offer_file(node: &Operations, store: &Store, file: HashedFile) -> Result<(), OfferError> {
+async fn offer_file(
+    node: &HandlerContext,
+    store: &Store,
+    file: HashedFile,
+) -> Result<(), OfferError> {
     let store = store.clone();
     let left = spawn_blocking(move || store.replace_copy(file)).await;
     let Some(file) = left.map_err(io::Error::other)? else {
@@ -48,8 +52,8 @@ async fn offer_file(node: &Operations, store: &Store, file: HashedFile) -> Resul
 
 /// Has a daemon offer containerd's layers, and publish each scan in `found`.
 pub(crate) fn watch_containerd(
-    node: &Arc<Operations>,
-    context: &DriverContext,
+    node: &Arc<HandlerContext>,
+    context: &SharedHandles,
     root: Option<PathBuf>,
     found: watch::Sender<Layers>,
 ) {
@@ -63,7 +67,7 @@ pub(crate) fn watch_containerd(
     }
 }
 
-async fn offer_layers(node: Arc<Operations>, store: Store, mut scanner: Scanner) {
+async fn offer_layers(node: Arc<HandlerContext>, store: Store, mut scanner: Scanner) {
     while let Some(file) = scanner.next().await {
         let digest = file.digest().clone();
         if node.policy.check_digest(&digest).is_err() {

@@ -9,7 +9,7 @@ use dfnode_tracker::TaskId;
 use dfnode_transport::identity;
 use serde::{Deserialize, Serialize};
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
 use crate::checkup::Checkup;
 use crate::driver::Command;
@@ -19,7 +19,7 @@ use crate::{Warning, WarningKind};
 pub(crate) struct ShowStatus;
 
 pub(super) async fn status(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     _: ShowStatus,
 ) -> Result<Status, OpError> {
@@ -31,7 +31,7 @@ pub(super) async fn status(
 pub struct ShowParentBytes;
 
 pub(super) async fn parent_bytes(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     _: ShowParentBytes,
 ) -> Result<u64, OpError> {
@@ -43,7 +43,7 @@ pub(super) async fn parent_bytes(
 pub struct CountFiles;
 
 pub(super) async fn count_files(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     _: CountFiles,
 ) -> Result<u64, OpError> {
@@ -64,7 +64,7 @@ pub(super) async fn count_files(
 pub(crate) struct ListWarnings;
 
 pub(super) async fn warnings(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     _: ListWarnings,
 ) -> Result<Vec<Warning>, OpError> {
@@ -87,7 +87,7 @@ pub(super) async fn warnings(
 pub(crate) struct ListPeers;
 
 pub(super) async fn peers(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     _: ListPeers,
 ) -> Result<Vec<PeerView>, OpError> {
@@ -102,7 +102,7 @@ pub(crate) struct ListTasks {
 }
 
 pub(super) async fn tasks(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     request: ListTasks,
 ) -> Result<Vec<TaskView>, OpError> {
@@ -119,7 +119,7 @@ pub(super) async fn tasks(
 pub struct ListTasksAfter(pub Option<TaskId>);
 
 pub(super) async fn tasks_after(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     request: ListTasksAfter,
 ) -> Result<Vec<TaskView>, OpError> {
@@ -128,7 +128,7 @@ pub(super) async fn tasks_after(
 
 /// Searches the tasks after `last` that `who` may see, until it has found `enough`.
 pub(super) async fn find_tasks(
-    node: &Operations,
+    node: &HandlerContext,
     who: Principal,
     mut last: Option<TaskId>,
     enough: usize,
@@ -149,7 +149,7 @@ pub(super) async fn find_tasks(
 pub(crate) struct RunCheckup;
 
 pub(super) async fn checkup(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     _: RunCheckup,
 ) -> Result<Option<Checkup>, OpError> {
@@ -158,12 +158,12 @@ pub(super) async fn checkup(
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct StopOperation;
+pub(crate) struct StopNode;
 
 pub(super) async fn stop(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
-    _: StopOperation,
+    _: StopNode,
 ) -> Result<(), OpError> {
     node.leave.cancel();
     Ok(())

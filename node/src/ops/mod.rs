@@ -29,7 +29,7 @@ use self::answer_sync::KeepAnswers;
 pub(crate) use self::answer_sync::spread_answers;
 pub use self::cluster::{HostReply, Survey};
 pub(crate) use self::cluster::{ask_all, serve_peers, survey};
-pub(crate) use self::handler_context::Operations;
+pub(crate) use self::handler_context::HandlerContext;
 use dfnode_api::get::{GetError, PeerView, RemoveError, RemoveOutcome, Status, TaskView};
 
 #[doc(hidden)]
@@ -38,32 +38,32 @@ pub use self::cluster_removal::{ClusterRemoval, RemoveEverywhere, Removed};
 pub(crate) use self::cluster_removal::{remove_by, remove_here};
 pub use self::folders::ListFolder;
 #[doc(hidden)]
-pub use self::folders::{Inspect, Recall, RenewAccess, ReportBatch, TakesPacks};
+pub use self::folders::{InspectFile, RenewHubAccess, ReportBatch, ResolveStale, TakesPacks};
 pub use self::layer_offers::ShowLayers;
 pub(crate) use self::layer_offers::watch_containerd;
 pub use self::local::ListTasksAfter;
 #[doc(hidden)]
 pub use self::local::{CountFiles, ShowParentBytes};
 pub(crate) use self::local::{
-    ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, StopOperation,
+    ListPeers, ListTasks, ListWarnings, RunCheckup, ShowStatus, StopNode,
 };
 #[doc(hidden)]
 pub use self::notes::SoughtTask;
-pub(crate) use self::notes::{FindAnyFiles, FindFiles, SilentMembers, Topic};
+pub(crate) use self::notes::{FindFiles, FindFilesIncludingPacked, SilentMembers, Topic};
 use self::notes::{FindNotes, KeepNotes, SentNote};
 pub use self::operation::{Call, OpError, OpErrorKind, Operation, may};
 #[doc(hidden)]
 pub use self::output_import::OfferOutput;
 #[doc(hidden)]
 pub use self::refusal_reasons::{ShowReason, ShowUpstreamHub};
-pub(crate) use self::removal::{AnnounceRemoval, RemoveOperation};
+pub(crate) use self::removal::{AnnounceRemoval, RemoveTask};
 use self::row::Row;
 use self::sparse_ranges::FindRanges;
 pub(crate) use self::table::Table;
 use crate::Warning;
 use crate::checkup::Checkup;
-use crate::packs::{self, ReadFiles, SentFile, UnpackFile};
-use crate::traces::{self, TraceUploads};
+use crate::packs::{self, ReadMemberFiles, SentFile, UnpackFile};
+use crate::traces::{self, RequestUploadSpans};
 use crate::web::pages;
 #[doc(hidden)]
 pub use crate::web::pages::answer;
@@ -77,7 +77,7 @@ pub use dfnode_store::containerd::Layers;
 
 // Other releases read these names and the JSON of these types, so a released row never changes.
 crate::operations! {
-    pub(crate) fn rows(Weak<Operations>);
+    pub(crate) fn rows(Weak<HandlerContext>);
 
     with_node {
         "status":            ShowStatus       => Status,                              View,   local::status;
@@ -88,13 +88,13 @@ crate::operations! {
         "tasks":             ListTasks        => Vec<TaskView>,                       View,   local::tasks;
         "tasks-after":       ListTasksAfter   => Vec<TaskView>,                       View,   local::tasks_after;
         "checkup":           RunCheckup       => Option<Checkup>,                     Use,    local::checkup;
-        "stop":              StopOperation             => (),                                  Manage, local::stop;
-        "remove":            RemoveOperation           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
+        "stop":              StopNode             => (),                                  Manage, local::stop;
+        "remove":            RemoveTask           => Result<RemoveOutcome, RemoveError>,  Use,    removal::remove;
         "announce-removal":  AnnounceRemoval  => Result<RemoveOutcome, RemoveError>,  Manage, removal::announce;
         "list-folder":       ListFolder       => Result<Page, GetError>,              Use,    folders::list;
-        "recall":            Recall           => Option<(Page, StaleResolution)>,             Use,    folders::recall;
-        "inspect":           Inspect          => Result<Inspection, GetError>,        Use,    folders::inspect;
-        "renew-access":      RenewAccess      => bool,                                Use,    folders::renew_access;
+        "recall":            ResolveStale           => Option<(Page, StaleResolution)>,             Use,    folders::recall;
+        "inspect":           InspectFile          => Result<Inspection, GetError>,        Use,    folders::inspect;
+        "renew-access":      RenewHubAccess      => bool,                                Use,    folders::renew_access;
         "offer-output":      OfferOutput [file] => bool,                              Use,    output_import::offer;
         "takes-packs":       TakesPacks       => bool,                                Use,    folders::takes_packs;
         "report-batch":      ReportBatch      => (),                                  Use,    folders::report_batch;
@@ -106,12 +106,12 @@ crate::operations! {
         "find-notes":        FindNotes        => Vec<SentNote>,                       Member, notes::find_here;
         "keep-notes":        KeepNotes        => (),                                  Member, notes::keep_here;
         "find-files":        FindFiles        => Vec<usize>,                          Member, notes::files_here;
-        "find-any-files":    FindAnyFiles     => Vec<usize>,                          Member, notes::any_files_here;
-        "read-files":        ReadFiles        => Vec<SentFile>,                       Member, packs::read_here;
+        "find-any-files":    FindFilesIncludingPacked     => Vec<usize>,                          Member, notes::any_files_here;
+        "read-files":        ReadMemberFiles        => Vec<SentFile>,                       Member, packs::read_here;
         "unpack-file":       UnpackFile       => bool,                                Member, packs::unpack_here;
         "keep-answers":      KeepAnswers      => (),                                  Member, answer_sync::keep_here;
         "find-ranges":       FindRanges       => Vec<Range<u64>>,                     Member, sparse_ranges::find_here;
-        "trace-uploads":     TraceUploads     => (),                                  Member, traces::answer;
+        "trace-uploads":     RequestUploadSpans     => (),                                  Member, traces::answer;
     }
     pages::page {
         "console",      View, pages::console,   GET "/";
@@ -141,8 +141,8 @@ pub fn own_rows() -> Vec<Row> {
 
 fn with_node<O: Operation, F>(
     row: Row,
-    node: &Weak<Operations>,
-    handler: fn(Arc<Operations>, Principal, O) -> F,
+    node: &Weak<HandlerContext>,
+    handler: fn(Arc<HandlerContext>, Principal, O) -> F,
 ) -> Row
 where
     F: Future<Output = Result<O::Reply, OpError>> + Send + 'static,

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use url::Url;
 
 use super::cluster::ask;
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::{Call, OpError, OpErrorKind, Operation};
 use crate::driver::Command;
 
@@ -72,7 +72,7 @@ pub(crate) struct FindFiles(pub(crate) Vec<SoughtTask>);
 
 /// Like [`FindFiles`], for an asker that can also get files out of packs.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct FindAnyFiles(pub(crate) Vec<SoughtTask>);
+pub(crate) struct FindFilesIncludingPacked(pub(crate) Vec<SoughtTask>);
 
 /// Asks a member for the notes with these ids.
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ impl SentNote {
 }
 
 pub(super) fn find_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     FindNotes(ids): FindNotes,
 ) -> impl Future<Output = Result<Vec<SentNote>, OpError>> {
@@ -117,7 +117,7 @@ pub(super) fn find_here(
 }
 
 pub(super) fn keep_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     KeepNotes(notes): KeepNotes,
 ) -> impl Future<Output = Result<(), OpError>> {
@@ -128,7 +128,7 @@ pub(super) fn keep_here(
 }
 
 pub(super) fn files_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     FindFiles(files): FindFiles,
 ) -> impl Future<Output = Result<Vec<usize>, OpError>> {
@@ -136,15 +136,15 @@ pub(super) fn files_here(
 }
 
 pub(super) fn any_files_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
-    FindAnyFiles(files): FindAnyFiles,
+    FindFilesIncludingPacked(files): FindFilesIncludingPacked,
 ) -> impl Future<Output = Result<Vec<usize>, OpError>> {
     positions(node, files, true)
 }
 
 fn positions(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     files: Vec<SoughtTask>,
     with_packs: bool,
 ) -> impl Future<Output = Result<Vec<usize>, OpError>> {
@@ -153,14 +153,14 @@ fn positions(
     std::future::ready(Ok(whole.map(|(at, _)| at).collect()))
 }
 
-fn is_here(node: &Operations, (task, version): SoughtTask, with_packs: bool) -> bool {
+fn is_here(node: &HandlerContext, (task, version): SoughtTask, with_packs: bool) -> bool {
     let found = node.store.upgrade().and_then(|it| it.locate(task, version));
     found.is_some_and(|it| with_packs || it.pack().is_none())
 }
 
 /// The notes of one topic, and the members in its order.
 pub(crate) struct Topic<'a> {
-    node: &'a Operations,
+    node: &'a HandlerContext,
     hash: [u8; 32],
     transport: Option<Transport>,
     members: Vec<Member>,
@@ -168,7 +168,7 @@ pub(crate) struct Topic<'a> {
 
 impl<'a> Topic<'a> {
     /// The topic without members. A host-local URL is another topic on every host.
-    pub(crate) async fn here(node: &'a Operations, url: &Url) -> Self {
+    pub(crate) async fn here(node: &'a HandlerContext, url: &Url) -> Self {
         let mut text = url.to_string();
         if node.host_local.is_any_here(std::slice::from_ref(url)).await {
             text = node.host_local.tag(&text);
@@ -181,7 +181,7 @@ impl<'a> Topic<'a> {
         }
     }
 
-    pub(crate) async fn of(node: &'a Operations, url: &Url) -> Self {
+    pub(crate) async fn of(node: &'a HandlerContext, url: &Url) -> Self {
         let hash = Self::here(node, url).await.hash;
         let view = node.ask_driver(Command::ClusterView).await.ok();
         let (transport, members) = view.map(|view| (view.transport, view.members)).unzip();
@@ -280,7 +280,7 @@ impl<'a> Topic<'a> {
         for batch in sought.chunks(MAX_TASKS) {
             let files: Vec<_> = batch.iter().map(|it| it.1).collect();
             let (Ok(any), Ok(alone)) = (
-                Call::of(&FindAnyFiles(files.clone())),
+                Call::of(&FindFilesIncludingPacked(files.clone())),
                 Call::of(&FindFiles(files)),
             ) else {
                 continue;
@@ -289,7 +289,7 @@ impl<'a> Topic<'a> {
             let mut replies = FuturesUnordered::new();
             for member in &self.members {
                 let asking = async move {
-                    match self.ask::<FindAnyFiles>(member, any).await {
+                    match self.ask::<FindFilesIncludingPacked>(member, any).await {
                         Err(error) if error.kind == OpErrorKind::TooOld => {
                             self.ask::<FindFiles>(member, alone).await
                         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_api::principal::{Principal, Right};
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -19,7 +19,7 @@ pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
 
     /// The place of an open file that travels with the request, over the control socket alone.
     #[doc(hidden)]
-    fn file(&mut self) -> Option<&mut Option<Arc<Descriptor>>> {
+    fn file(&mut self) -> Option<&mut Option<Arc<UntrustedFd>>> {
         None
     }
 }
@@ -47,7 +47,7 @@ pub struct Call {
     pub(crate) name: String,
     pub(crate) request: Value,
     #[serde(skip)]
-    pub(crate) file: Option<Arc<Descriptor>>,
+    pub(crate) file: Option<Arc<UntrustedFd>>,
 }
 
 impl Call {

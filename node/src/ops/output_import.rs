@@ -11,7 +11,7 @@ use dfnode_api::access::task_of;
 use dfnode_api::get::{Download, Fetch, Role, SourcePolicy, check_header_count};
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use dfnode_base::metrics::Metric;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::share::is_share;
@@ -24,11 +24,11 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::folders::uid_of;
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
 use crate::driver::{Command, has_host};
 use crate::host_local::strip_host_marker;
-use crate::offered_files::{Adoption, Proof};
+use crate::offered_files::{Proof, VerifiedFile};
 
 const OFFERED: Metric = Metric::new(
     "offered_outputs",
@@ -50,11 +50,11 @@ pub struct OfferOutput {
     pub is_draft: bool,
     /// The file, open for reading.
     #[serde(skip)]
-    pub file: Option<Arc<Descriptor>>,
+    pub file: Option<Arc<UntrustedFd>>,
 }
 
 pub(super) async fn offer(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     offer: OfferOutput,
 ) -> Result<bool, OpError> {
@@ -72,7 +72,7 @@ pub(super) async fn offer(
 }
 
 async fn take(
-    node: &Operations,
+    node: &HandlerContext,
     store: &Store,
     who: Principal,
     offer: OfferOutput,
@@ -139,7 +139,7 @@ async fn take(
     }
     let proof = prove(store, &request, meta, file, is_draft).await?;
     drop(turn);
-    let adoption = Box::new(Adoption {
+    let adoption = Box::new(VerifiedFile {
         request,
         uid,
         proof,
@@ -152,7 +152,7 @@ async fn take(
 }
 
 /// The node of a single command has a use for a finished file only if it has or expects peers.
-fn is_wanted(node: &Operations, is_draft: bool) -> bool {
+fn is_wanted(node: &HandlerContext, is_draft: bool) -> bool {
     let settings = node.settings.borrow();
     let may_have_peers = node.output_offers.role == Role::Daemon
         || node.joined.is_cancelled()
@@ -161,7 +161,7 @@ fn is_wanted(node: &Operations, is_draft: bool) -> bool {
 }
 
 /// The request as a download would make it, unless that would be refused or not shared. Any digest in it is a hub's.
-async fn prepare(node: &Operations, uid: u32, mut request: Fetch) -> Option<Fetch> {
+async fn prepare(node: &HandlerContext, uid: u32, mut request: Fetch) -> Option<Fetch> {
     let is_unshared = request.source != SourcePolicy::Auto
         || request.lacks_descriptor()
         || request.descriptor().is_some()
@@ -184,7 +184,7 @@ async fn prepare(node: &Operations, uid: u32, mut request: Fetch) -> Option<Fetc
 }
 
 /// The version that the source gives to `request`, if other hosts could share it.
-async fn ask_source(node: &Operations, request: &Fetch) -> Option<Meta> {
+async fn ask_source(node: &HandlerContext, request: &Fetch) -> Option<Meta> {
     let mut probe = request.for_source(Extent::Probe, Vec::new());
     probe.limit_exactly(0, 0);
     let mut read = node.sources.source().fetch(probe);

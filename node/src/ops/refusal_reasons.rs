@@ -6,7 +6,7 @@ use dfnode_api::get::Fetch;
 use dfnode_api::principal::Principal;
 use serde::{Deserialize, Serialize};
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
 
 /// Asks for the source's own words about a request that has just failed. The source is not asked again.
@@ -19,7 +19,7 @@ pub struct ShowReason {
 }
 
 pub(super) async fn show(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
     ShowReason { request, status }: ShowReason,
 ) -> Result<Option<String>, OpError> {
@@ -40,7 +40,7 @@ pub struct ShowUpstreamHub {
 }
 
 pub(super) async fn upstream_hub(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     ShowUpstreamHub { request }: ShowUpstreamHub,
 ) -> Result<Option<String>, OpError> {

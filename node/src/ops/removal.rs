@@ -6,19 +6,19 @@ use dfnode_api::get::{RemoveError, RemoveOutcome, RemoveRequest, TaskName};
 use dfnode_api::principal::Principal;
 use serde::{Deserialize, Serialize};
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
 use crate::driver::Command;
 use crate::packs::{self, IfFull};
 
 /// Removes a task from this node, if the principal may see it.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct RemoveOperation(pub(crate) TaskName);
+pub(crate) struct RemoveTask(pub(crate) TaskName);
 
 pub(super) async fn remove(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
-    RemoveOperation(what): RemoveOperation,
+    RemoveTask(what): RemoveTask,
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
     remove_task(&node, who, what, false).await
 }
@@ -28,7 +28,7 @@ pub(super) async fn remove(
 pub(crate) struct AnnounceRemoval(pub(crate) TaskName);
 
 pub(super) async fn announce(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     AnnounceRemoval(what): AnnounceRemoval,
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
@@ -37,7 +37,7 @@ pub(super) async fn announce(
 }
 
 /// Refuses a removal from the cluster that no operator has signed, unless every member may remove.
-pub(super) fn check_is_open(node: &Operations) -> Result<(), OpError> {
+pub(super) fn check_is_open(node: &HandlerContext) -> Result<(), OpError> {
     if node.policy.removals_need_role() {
         let what = "this cluster has admin keys, so a removal needs an operator's key; give it with --access-key";
         return Err(OpError::forbidden(what));
@@ -46,7 +46,7 @@ pub(super) fn check_is_open(node: &Operations) -> Result<(), OpError> {
 }
 
 pub(super) async fn remove_task(
-    node: &Operations,
+    node: &HandlerContext,
     who: Principal,
     mut what: TaskName,
     cluster: bool,

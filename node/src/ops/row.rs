@@ -34,7 +34,7 @@ macro_rules! operations {
             const NAME: &'static str = $name;
             const RIGHT: $crate::ops::Right = $crate::ops::Right::$right;
             type Reply = $reply;
-            $(fn file(&mut self) -> Option<&mut Option<std::sync::Arc<dfnode_base::descriptor::Descriptor>>> {
+            $(fn file(&mut self) -> Option<&mut Option<std::sync::Arc<dfnode_base::descriptor::UntrustedFd>>> {
                 Some(&mut self.$file)
             })?
         })*
@@ -100,12 +100,12 @@ pub struct HttpCall {
     /// The fields in its path, still percent-encoded.
     pub fields: Vec<(String, String)>,
     /// Its sender.
-    pub client: HttpClient,
+    pub client: ClientConnection,
 }
 
 /// The other end of a connection to the HTTP server.
 #[derive(Debug, Clone, Copy)]
-pub struct HttpClient {
+pub struct ClientConnection {
     /// Its address.
     pub addr: SocketAddr,
     /// Whether the connection is encrypted.

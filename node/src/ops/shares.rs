@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use dfnode_api::policy::plain;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
+use dfnode_base::descriptor::{UntrustedFd, is_on_fuse, run_aside};
 use dfnode_base::limits::Limiter;
-use dfnode_source::share::{Address, Key};
-use dfnode_store::holds::HoldLocation;
-use dfnode_store::outside::{HashedFile, OfferError, ShareName};
+use dfnode_source::share::{DigestAddress, Key};
+use dfnode_store::holds::AllowedContentLocation;
+use dfnode_store::outside::{HashedFile, OfferError, ShareTaskIdentity};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{ProtectedFrom, Store, UnsavedHold};
 use dfnode_tracker::{Digest, TaskId};
@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use url::Url;
 
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::OpError;
 use crate::driver::Command;
 
@@ -36,7 +36,7 @@ const IN_USE_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Offered {
     /// Its address.
-    pub address: Address,
+    pub address: DigestAddress,
     /// Its length.
     pub length: u64,
     /// Whether the node would still have it after a restart.
@@ -46,9 +46,9 @@ pub struct Offered {
 }
 
 pub(crate) async fn offer(
-    node: &Operations,
+    node: &HandlerContext,
     store: &Store,
-    file: Arc<Descriptor>,
+    file: Arc<UntrustedFd>,
     key: Option<Key>,
     must_copy: bool,
 ) -> Result<Offered, OpError> {
@@ -65,7 +65,7 @@ pub(crate) async fn offer(
             "it has changed while it was read; share it when it is complete",
         ));
     };
-    let address = Address {
+    let address = DigestAddress {
         digest,
         is_folder: false,
         key,
@@ -74,7 +74,7 @@ pub(crate) async fn offer(
     let allowed = node.policy.check_url(&url);
     let allowed = allowed.and_then(|()| node.policy.check_digest(hashed.digest()));
     allowed.map_err(|blocked| OpError::forbidden(blocked.to_string()))?;
-    let hashed = hashed.shared_as(ShareName {
+    let hashed = hashed.shared_as(ShareTaskIdentity {
         task,
         version: address.content().version(),
         url: plain(&url),
@@ -93,9 +93,10 @@ pub(crate) async fn offer(
 
 /// Creates the task of an empty file, if `url` is the address of one. Such a file has no block, so no member counts as
 /// its holder.
-pub(crate) async fn make_if_empty(node: &Operations, store: &Store, url: &Url) {
-    let is_missing = |it: &Address| blake3::hash(&[]) == it.digest && !is_whole(store, it.task());
-    if let Some(address) = Address::of(url).filter(is_missing)
+pub(crate) async fn make_if_empty(node: &HandlerContext, store: &Store, url: &Url) {
+    let is_missing =
+        |it: &DigestAddress| blake3::hash(&[]) == it.digest && !is_whole(store, it.task());
+    if let Some(address) = DigestAddress::of(url).filter(is_missing)
         && let Ok(empty) = memfd_create("empty", MemfdFlags::CLOEXEC)
     {
         // After a failure the download finds no holder, and says so.
@@ -105,7 +106,7 @@ pub(crate) async fn make_if_empty(node: &Operations, store: &Store, url: &Url) {
 
 /// Has the store hold all of `file`. Returns whether the cache has a copy.
 async fn keep(
-    node: &Operations,
+    node: &HandlerContext,
     store: &Store,
     file: HashedFile,
     mut must_copy: bool,
@@ -132,7 +133,7 @@ async fn keep(
         let Some(file) = add_twin(store, file).await? else {
             break;
         };
-        if store.has_whole(task, HoldLocation::MayRefer) {
+        if store.has_whole(task, AllowedContentLocation::MayRefer) {
             must_copy = true;
             break;
         }
@@ -160,7 +161,7 @@ async fn add_twin(store: &Store, file: HashedFile) -> Result<Option<HashedFile>,
 }
 
 async fn copy(store: &Store, task: TaskId) -> bool {
-    store.copy_outside(task).await && store.has_whole(task, HoldLocation::OwnCopy)
+    store.copy_outside(task).await && store.has_whole(task, AllowedContentLocation::OwnCopy)
 }
 
 fn is_whole(store: &Store, task: TaskId) -> bool {
@@ -169,7 +170,7 @@ fn is_whole(store: &Store, task: TaskId) -> bool {
 
 /// Returns another descriptor of a regular file, and whether the node could open it by its path. One on FUSE is
 /// refused, because its user could stall the node's reads.
-async fn examine(file: Arc<Descriptor>) -> io::Result<(File, Metadata, bool)> {
+async fn examine(file: Arc<UntrustedFd>) -> io::Result<(File, Metadata, bool)> {
     let look = move || {
         let (file, unfit) = (file.file(), io::Error::other);
         if is_on_fuse(file)? {

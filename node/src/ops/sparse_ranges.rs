@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::cluster::ask;
-use super::handler_context::Operations;
+use super::handler_context::HandlerContext;
 use super::operation::{Call, OpError};
 use crate::driver::Command;
 use crate::sparse::AskedRange;
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct FindRanges(TaskId);
 
 pub(super) async fn find_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     FindRanges(task): FindRanges,
 ) -> Result<Vec<Range<u64>>, OpError> {
@@ -39,7 +39,7 @@ pub(super) async fn find_here(
         .ok_or_else(|| OpError::failed("the node has not joined its cluster yet".to_owned()))
 }
 
-impl Operations {
+impl HandlerContext {
     /// Notes that a range of a prepared request is asked for, and returns whether it should go past the cluster.
     pub(crate) async fn is_sparse(&self, request: &Fetch, asked: AskedRange) -> bool {
         // A parent cluster may have the bytes, and supplies only blocks.

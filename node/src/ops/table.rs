@@ -14,10 +14,10 @@ use super::row::{Erased, Row, Running, restore};
 
 /// The rows of the node, and of all that runs beside it.
 #[derive(Default)]
-pub(crate) struct Table(RwLock<OperationIndex>);
+pub(crate) struct Table(RwLock<RowLookup>);
 
 #[derive(Default)]
-struct OperationIndex {
+struct RowLookup {
     by_name: BTreeMap<&'static str, Arc<Row>>,
     /// The rows of each path, by method.
     by_path: BTreeMap<&'static str, BTreeMap<&'static str, Arc<Row>>>,
@@ -133,7 +133,7 @@ mod tests {
     use dfnode_gossip::PeerId;
 
     use super::*;
-    use crate::ops::StopOperation;
+    use crate::ops::StopNode;
 
     #[test]
     fn a_route_gives_its_row_and_fields() {
@@ -175,13 +175,11 @@ mod tests {
             (Right::View, true, Principal::Viewer, false),
             (Right::Manage, true, user, false),
         ] {
-            let mut row = Row::new(StopOperation::NAME, right, "");
+            let mut row = Row::new(StopNode::NAME, right, "");
             row.takes_key = takes_key;
             let table = Table::default();
-            table.add(vec![
-                row.handled_by(|_, StopOperation| Ok(async { Ok(()) })),
-            ]);
-            let reply = table.perform(who, Call::of(&StopOperation).unwrap()).await;
+            table.add(vec![row.handled_by(|_, StopNode| Ok(async { Ok(()) }))]);
+            let reply = table.perform(who, Call::of(&StopNode).unwrap()).await;
             assert_eq!(reply.is_ok(), is_run, "{right:?} {takes_key} {who:?}");
         }
     }

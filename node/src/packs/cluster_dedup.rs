@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::holders::bucket_of;
 use super::reader::{FoundFile, gives_up};
-use crate::ops::{Call, FindAnyFiles, FindFiles, OpError, OpErrorKind, Operations, Topic};
+use crate::ops::{
+    Call, FindFiles, FindFilesIncludingPacked, HandlerContext, OpError, OpErrorKind, Topic,
+};
 
 /// About how many files the members are asked.
 const SAMPLES: usize = 16;
@@ -31,7 +33,7 @@ const REQUESTS_AT_ONCE: usize = 2;
 
 /// Asks a member for the content of small files. Any member may read any task whose id it knows.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReadFiles(Vec<(TaskId, VersionId)>);
+pub(crate) struct ReadMemberFiles(Vec<(TaskId, VersionId)>);
 
 /// A file as it travels.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -44,9 +46,9 @@ pub(crate) struct SentFile {
 }
 
 pub(crate) async fn read_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
-    ReadFiles(mut files): ReadFiles,
+    ReadMemberFiles(mut files): ReadMemberFiles,
 ) -> Result<Vec<SentFile>, OpError> {
     let (Some(upload), Some(store)) = (&node.packs.upload, node.store.upgrade()) else {
         return Ok(Vec::new());
@@ -69,7 +71,7 @@ pub(crate) async fn read_here(
 
 /// Reads those of `files` that this host has, up to `room` bytes. Returns each with its position.
 async fn read(
-    node: &Operations,
+    node: &HandlerContext,
     store: &Store,
     files: Vec<(TaskId, VersionId)>,
     mut room: u64,
@@ -117,7 +119,7 @@ struct FileSearch<'a> {
 /// Puts those of the `wanted` files that it finds into `files`. Returns their bytes from this host and from peers. It fails
 /// if only older members have them, which give files one by one.
 pub(super) async fn find(
-    node: &Operations,
+    node: &HandlerContext,
     pack: &Pack,
     tasks: &[TaskId],
     wanted: &[usize],
@@ -175,7 +177,7 @@ impl FileSearch<'_> {
         let sought = self.names(&samples).into_iter();
         let sought: Vec<_> = sought.map(|(task, it)| (task, Some(it))).collect();
         let calls = (
-            Call::of(&FindAnyFiles(sought.clone())),
+            Call::of(&FindFilesIncludingPacked(sought.clone())),
             Call::of(&FindFiles(sought)),
         );
         let (Ok(any), Ok(alone), false) = (&calls.0, &calls.1, samples.is_empty()) else {
@@ -184,7 +186,7 @@ impl FileSearch<'_> {
         let (mut replies, mut suppliers) = (FuturesUnordered::new(), Vec::new());
         for member in topic.members().iter().filter(|it| !it.labels.leech) {
             let asking = async move {
-                match topic.ask::<FindAnyFiles>(member, any).await {
+                match topic.ask::<FindFilesIncludingPacked>(member, any).await {
                     Err(error) if error.kind == OpErrorKind::TooOld => {
                         (None, topic.ask::<FindFiles>(member, alone).await)
                     }
@@ -227,9 +229,9 @@ impl FileSearch<'_> {
             (batches.into_iter(), FuturesUnordered::new(), 0);
         loop {
             for batch in batches.by_ref().take(REQUESTS_AT_ONCE - replies.len()) {
-                let call = Call::of(&ReadFiles(self.names(&batch)));
+                let call = Call::of(&ReadMemberFiles(self.names(&batch)));
                 let asking = async move {
-                    let sent = topic.ask::<ReadFiles>(member, &call?).await?;
+                    let sent = topic.ask::<ReadMemberFiles>(member, &call?).await?;
                     Ok::<_, OpError>((batch, sent))
                 };
                 replies.push(asking.boxed());

@@ -14,11 +14,14 @@ use dfnode_store::whole_digest::{Algorithm, Hasher};
 use dfnode_tracker::{Digest, TaskId};
 
 use super::unpack::{IfFull, dissolve};
-use crate::ops::Operations;
+use crate::ops::HandlerContext;
 
 /// See [`Hooks::blocked_in_packs`](crate::internal_api::Hooks::blocked_in_packs).
 #[dfnode_base::compiled_once]
-pub(crate) async fn find_blocked(node: &Operations, digests: &[Digest]) -> Vec<(Blocked, TaskId)> {
+pub(crate) async fn find_blocked(
+    node: &HandlerContext,
+    digests: &[Digest],
+) -> Vec<(Blocked, TaskId)> {
     let (mut found, mut sought) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
     let Some(store) = node.store.upgrade() else {
         return found;

@@ -10,11 +10,11 @@ use futures::future::BoxFuture;
 
 use super::holders::ask_members;
 use super::unpack::{IfFull, single_out_task};
-use crate::callbacks::unpacker::Unpacker;
+use crate::callbacks::unpacker::PackedFileActions;
 use crate::driver::Command;
-use crate::ops::{Operations, RemoveOperation};
+use crate::ops::{HandlerContext, RemoveTask};
 
-impl Unpacker for Weak<Operations> {
+impl PackedFileActions for Weak<HandlerContext> {
     fn ask_members(&self, request: Arc<Fetch>) -> BoxFuture<'static, bool> {
         let node = self.upgrade();
         Box::pin(async move {
@@ -44,7 +44,7 @@ impl Unpacker for Weak<Operations> {
     }
 }
 
-async fn obey_removal(node: &Operations, task: TaskId, announced_ms: u64) -> Option<()> {
+async fn obey_removal(node: &HandlerContext, task: TaskId, announced_ms: u64) -> Option<()> {
     let store = node.store.upgrade()?;
     let packs = spawn_blocking(move || store.packs_with(task)).await.ok()?;
     if packs.is_empty() || node.removals.obeyed.has(&task.to_string()) {
@@ -56,7 +56,7 @@ async fn obey_removal(node: &Operations, task: TaskId, announced_ms: u64) -> Opt
         .iter()
         .all(|it| node.removals.spares(it.for_node(), announced_ms));
     if !are_spared {
-        let removal = RemoveOperation(TaskName::Id(task));
+        let removal = RemoveTask(TaskName::Id(task));
         drop(node.table.call(Principal::Program, removal).await);
     }
     Some(())

@@ -24,9 +24,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use url::Url;
 
 use super::holder_hints::Hints;
-use super::unpack::{Durability, Purpose, unpack};
+use super::unpack::{Durability, UnpackOptions, unpack};
 use crate::driver::Command;
-use crate::ops::{Call, OpError, Operations, Topic};
+use crate::ops::{Call, HandlerContext, OpError, Topic};
 
 /// The name of a bucket's note. Its text has a line for each hint, the newest first.
 const NOTE: &str = "packs";
@@ -57,14 +57,14 @@ impl UnpackFile {
 }
 
 pub(crate) async fn unpack_here(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     _: Principal,
     UnpackFile { task, is_anonymous }: UnpackFile,
 ) -> Result<bool, OpError> {
     if node.packs.upload.is_none() {
         return Ok(false);
     }
-    let purpose = Purpose {
+    let purpose = UnpackOptions {
         stay: Durability::IfRoom,
         is_anonymous,
     };
@@ -121,7 +121,7 @@ pub(super) fn bucket_of(url: &Url) -> Url {
 }
 
 /// Tells the keepers that this host has packs of `folder`.
-pub(super) fn leave_hint(node: &Arc<Operations>, folder: &Url) {
+pub(super) fn leave_hint(node: &Arc<HandlerContext>, folder: &Url) {
     if node.packs.upload.is_none() || node.packs.hinted.has(&folder.to_string()) {
         return;
     }
@@ -150,7 +150,7 @@ pub(super) fn leave_hint(node: &Arc<Operations>, folder: &Url) {
 }
 
 /// The hints of a bucket, unless they take too long.
-async fn hints_of(node: &Arc<Operations>, bucket: Url) -> Option<Arc<Hints>> {
+async fn hints_of(node: &Arc<HandlerContext>, bucket: Url) -> Option<Arc<Hints>> {
     let name = bucket.to_string();
     let (began, search) = node.packs.hints.get(&name).unwrap_or_else(|| {
         let own = Arc::clone(node);
@@ -167,12 +167,12 @@ async fn hints_of(node: &Arc<Operations>, bucket: Url) -> Option<Arc<Hints>> {
 
 /// Has the store's file of a prepared `request` unpacked, here or on a hinted host, before its download begins.
 #[dfnode_base::compiled_once]
-pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
+pub(crate) async fn bring_out(node: &Arc<HandlerContext>, request: &Fetch) {
     if request.source == SourcePolicy::Only {
         return;
     }
     let wanted @ UnpackFile { task, is_anonymous } = UnpackFile::of(request);
-    let purpose = Purpose {
+    let purpose = UnpackOptions {
         stay: Durability::of(request),
         is_anonymous,
     };
@@ -216,7 +216,7 @@ pub(crate) async fn bring_out(node: &Arc<Operations>, request: &Fetch) {
 /// Has one of the hinted `hosts` unpack a file, or else another member.
 #[dfnode_base::compiled_once]
 async fn ask_holders(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     bucket: Url,
     hints: Arc<Hints>,
     hosts: Vec<PeerId>,
@@ -261,7 +261,7 @@ async fn first_to_unpack(topic: &Topic<'_>, call: &Call) -> Option<Member> {
 
 /// Has the members unpack a file that neither the source nor a coordinator can give. Returns whether one has it.
 #[dfnode_base::compiled_once]
-pub(super) async fn ask_members(node: &Operations, request: &Fetch) -> bool {
+pub(super) async fn ask_members(node: &HandlerContext, request: &Fetch) -> bool {
     let call = Call::of(&UnpackFile::of(request)).ok();
     let Some(call) = call.filter(|_| is_in_store(&request.url) && request.pack().is_none()) else {
         return false;

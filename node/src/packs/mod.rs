@@ -26,13 +26,13 @@ use futures::future::{BoxFuture, Shared};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
-pub(crate) use self::cluster_dedup::{ReadFiles, SentFile, read_here};
+pub(crate) use self::cluster_dedup::{ReadMemberFiles, SentFile, read_here};
 pub(crate) use self::digests::find_blocked;
 use self::holder_hints::Hints;
 pub(crate) use self::holders::{UnpackFile, bring_out, unpack_here};
 use self::recent_listings::ListedPages;
 pub(crate) use self::request::{is_needless, prepare};
-pub use self::unpack::{IfFull, PackToRemove, UnpackError, UrlPredicate};
+pub use self::unpack::{IfFull, PackBlockingRemoval, UnpackError, UrlPredicate};
 pub(crate) use self::unpack::{remove_alone, single_out, single_out_task};
 
 /// The folder of the packs' tables, in the data folder.

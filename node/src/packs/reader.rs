@@ -18,7 +18,7 @@ use dfnode_api::get::Fetch;
 use dfnode_base::limits::Limiter;
 use dfnode_source::pack::{Pack, PackContent, PackReader, PackRequest, PackedFile};
 use dfnode_source::{HeadAt, SourceEvent};
-use dfnode_store::packs::PendingPack;
+use dfnode_store::packs::PackTableGuard;
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_tracker::{Digest, Extent, Freshness, SourceFailure, TaskId};
 use futures::future::{BoxFuture, try_join_all};
@@ -30,7 +30,7 @@ use super::digests::digest_of;
 use super::{cluster_dedup, unpack};
 use crate::answers::ContentResponse;
 use crate::driver::Command;
-use crate::ops::Operations;
+use crate::ops::HandlerContext;
 
 /// How many packs are read at once for one user. Each is held in memory.
 pub(super) const TURNS: usize = 3;
@@ -48,7 +48,7 @@ const MAX_BROKEN_BODIES: usize = 2;
 const MAX_WITNESSES: usize = 3;
 
 pub(super) struct Reader {
-    pub(super) node: Weak<Operations>,
+    pub(super) node: Weak<HandlerContext>,
     /// The request for the folder.
     pub(super) request: Fetch,
     /// The task of each file.
@@ -57,7 +57,7 @@ pub(super) struct Reader {
     pub(super) has_same_readers: bool,
     pub(super) turns: Arc<Semaphore>,
     pub(super) kept: Mutex<Option<FetchedFiles>>,
-    pub(super) _awaited: PendingPack,
+    pub(super) _awaited: PackTableGuard,
 }
 
 /// The files that the reads of one download have got.
@@ -100,7 +100,7 @@ fn broken_body() -> SourceFailure {
 
 /// Asks the store again about `files` that it has refused to the caller of this `request` for their folder.
 pub(super) async fn recheck(
-    node: &Operations,
+    node: &HandlerContext,
     request: &Fetch,
     files: &[&PackedFile],
 ) -> Result<(), SourceFailure> {
@@ -149,7 +149,7 @@ impl Reader {
     /// Adds to `files` those that the request needs.
     async fn read(
         &self,
-        node: &Operations,
+        node: &HandlerContext,
         pack: &Pack,
         request: PackRequest,
         files: &mut [Option<FoundFile>],
@@ -274,7 +274,7 @@ fn sooner(one: Freshness, other: Freshness) -> Freshness {
 /// One caller's way to the store.
 #[derive(Clone, Copy)]
 struct StoreClient<'a> {
-    node: &'a Operations,
+    node: &'a HandlerContext,
     request: &'a Fetch,
     limits: &'a [Limiter],
     gathered: Option<&'a AtomicU64>,

@@ -13,7 +13,7 @@ use url::Url;
 
 use super::holders;
 use super::reader::{Reader, TURNS, recheck};
-use crate::ops::Operations;
+use crate::ops::HandlerContext;
 
 fn unfit(why: &str) -> GetError {
     let what = format!("these files cannot come as a pack: {why}");
@@ -23,7 +23,7 @@ fn unfit(why: &str) -> GetError {
 /// Whether this host has most of the files as tasks of their own, as after a pin, so that their pack would store them twice.
 /// Only a caller for whom the store has just listed them learns that. `request` is as for [`prepare`].
 pub(crate) async fn is_needless(
-    node: &Operations,
+    node: &HandlerContext,
     uid: u32,
     mut request: Fetch,
     files: &[PackedFile],
@@ -48,7 +48,7 @@ pub(crate) async fn is_needless(
 /// `request` is that for the folder, with its endpoint and credentials, but not yet marked as host-local.
 #[dfnode_base::compiled_once]
 pub(crate) async fn prepare(
-    node: &Arc<Operations>,
+    node: &Arc<HandlerContext>,
     uid: u32,
     mut request: Fetch,
     files: Vec<PackedFile>,

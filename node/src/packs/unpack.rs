@@ -12,7 +12,7 @@ use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_source::authority;
 use dfnode_source::pack::{Pack, PackedFile};
-use dfnode_store::in_memory_files::DiskAllowance;
+use dfnode_store::in_memory_files::SpillPolicy;
 use dfnode_store::packs::{InPack, PackContents};
 use dfnode_store::whole_digest::Algorithm;
 use dfnode_store::{About, Pin, Store};
@@ -26,9 +26,9 @@ use url::Url;
 
 use super::digests::digest_of;
 use super::reader::FoundFile;
-use crate::callbacks::unpacker::Unpacked;
+use crate::callbacks::unpacker::UnpackedFile;
 use crate::driver::Command;
-use crate::ops::{OpError, Operations};
+use crate::ops::{HandlerContext, OpError};
 
 /// How many files of a pack are unpacked at once.
 const FILES_AT_ONCE: usize = 16;
@@ -71,7 +71,7 @@ impl From<UnpackError> for RemoveError {
 
 /// A pack that still has some files that must go.
 #[derive(Debug, Clone)]
-pub struct PackToRemove {
+pub struct PackBlockingRemoval {
     /// The pack.
     pub pack: TaskId,
     /// One of those files.
@@ -82,7 +82,7 @@ pub struct PackToRemove {
 
 /// What a file is [unpacked](unpack) for.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Purpose {
+pub(super) struct UnpackOptions {
     pub(super) stay: Durability,
     pub(super) is_anonymous: bool,
 }
@@ -110,7 +110,7 @@ impl Durability {
     }
 }
 
-fn store_of(node: &Operations) -> Option<Store> {
+fn store_of(node: &HandlerContext) -> Option<Store> {
     node.store.upgrade().map(|store| Store::clone(&store))
 }
 
@@ -120,9 +120,9 @@ fn store_of(node: &Operations) -> Option<Store> {
 /// If the caller `is_anonymous`, a private pack stays closed, because its file would hide a public copy on a peer.
 #[dfnode_base::compiled_once]
 pub(super) async fn unpack(
-    node: &Operations,
+    node: &HandlerContext,
     task: TaskId,
-    Purpose { stay, is_anonymous }: Purpose,
+    UnpackOptions { stay, is_anonymous }: UnpackOptions,
 ) -> Option<Url> {
     let store = store_of(node).filter(|store| store.may_be_in_pack(task))?;
     let own = store.clone();
@@ -139,7 +139,7 @@ pub(super) async fn unpack(
     }
     let (commands, own, flushing) = (node.commands.clone(), store.clone(), store.clone());
     let settle = move || {
-        let is_settled = own.settle(task, DiskAllowance::Spare);
+        let is_settled = own.settle(task, SpillPolicy::Spare);
         if !is_settled {
             own.touch(pack);
         }
@@ -160,7 +160,7 @@ pub(super) async fn unpack(
         if spawn_blocking(move || own.can_dissolve(pack)).await.ok()? {
             dissolve(node, &store, pack, IfFull::KeepPack).await.ok()?;
         }
-        let settling = spawn_blocking(move || store.settle(task, DiskAllowance::Any));
+        let settling = spawn_blocking(move || store.settle(task, SpillPolicy::Any));
         settling.await.ok()?;
     }
     let store = Weak::clone(&node.store);
@@ -174,7 +174,7 @@ pub(super) async fn unpack(
 }
 
 /// Makes a file a task, which stays for as long as the pin.
-async fn enter(node: &Operations, store: &Store, found: &InPack) -> Option<Pin> {
+async fn enter(node: &HandlerContext, store: &Store, found: &InPack) -> Option<Pin> {
     let (row, pack) = (found.row(), store.summary(found.pack)?);
     let file = PackedFile {
         path: row.path.clone(),
@@ -186,7 +186,7 @@ async fn enter(node: &Operations, store: &Store, found: &InPack) -> Option<Pin> 
     let bytes = store
         .read_bytes(pack.task, &pack.meta, found.range())
         .await?;
-    let unpacked = Unpacked {
+    let unpacked = UnpackedFile {
         from: Some((pack.task, pack.meta.version)),
         task,
         meta: file.meta(pack.meta.public)?,
@@ -211,7 +211,7 @@ fn about(url: &Url, bytes: &[u8], is_public: bool, validated_at_ms: u64) -> Abou
 
 /// Makes tasks of those `files` of a failed pack that the source has sent. Only an anonymous caller's can be public.
 pub(super) async fn salvage(
-    node: &Operations,
+    node: &HandlerContext,
     pack: &Pack,
     (tasks, files): (&[TaskId], &[Option<FoundFile>]),
     is_anonymous: bool,
@@ -223,7 +223,7 @@ pub(super) async fn salvage(
         };
         let (url, is_public) = (file.url(&pack.folder), is_anonymous && found.is_public);
         let sent_ms = store.clock().before(sent.elapsed());
-        let unpacked = Unpacked {
+        let unpacked = UnpackedFile {
             from: None,
             task,
             meta: file.meta(is_public)?,
@@ -235,7 +235,7 @@ pub(super) async fn salvage(
     }
     let settle = move || {
         for task in entered {
-            store.settle(task, DiskAllowance::Spare);
+            store.settle(task, SpillPolicy::Spare);
         }
     };
     spawn_blocking(settle).await.ok()
@@ -259,7 +259,7 @@ const fn removal(task: TaskId) -> RemoveRequest {
 
 /// Unpacks all files of a pack, and removes it. Returns why it stays, if it does.
 pub(super) async fn dissolve(
-    node: &Operations,
+    node: &HandlerContext,
     store: &Store,
     pack: TaskId,
     if_full: IfFull,
@@ -295,7 +295,7 @@ pub(super) async fn dissolve(
     let finishing = async move {
         let (own, has_files) = (store.clone(), !entered.is_empty());
         let copying = spawn_blocking(move || {
-            entered.retain(|it| !own.settle(it.0, DiskAllowance::Spare));
+            entered.retain(|it| !own.settle(it.0, SpillPolicy::Spare));
             (leaving.copy(entered), leaving)
         });
         let (are_copied, leaving) = copying.await.ok()?;
@@ -325,14 +325,14 @@ pub(super) async fn dissolve(
 
 /// See [`Hooks::remove_alone`](crate::internal_api::Hooks::remove_alone).
 pub(crate) async fn remove_alone(
-    node: &Operations,
+    node: &HandlerContext,
     task: TaskId,
 ) -> Result<Result<RemoveOutcome, RemoveError>, OpError> {
     node.ask_driver(|reply| Command::Remove(Principal::Program, removal(task), reply))
         .await
 }
 
-async fn may_see(node: &Operations, who: Principal, pack: TaskId) -> Result<bool, OpError> {
+async fn may_see(node: &HandlerContext, who: Principal, pack: TaskId) -> Result<bool, OpError> {
     node.ask_driver(|reply| Command::MaySee(who, vec![pack], reply))
         .await
 }
@@ -340,7 +340,7 @@ async fn may_see(node: &Operations, who: Principal, pack: TaskId) -> Result<bool
 /// Dissolves the packs that have bytes of a file, if `who` may see them. Returns why one stays, if any does.
 #[dfnode_base::compiled_once]
 pub(crate) async fn single_out_task(
-    node: &Operations,
+    node: &HandlerContext,
     who: Principal,
     task: TaskId,
     if_full: IfFull,
@@ -361,12 +361,12 @@ pub(crate) async fn single_out_task(
 /// See [`Hooks::single_out`](crate::internal_api::Hooks::single_out).
 #[dfnode_base::compiled_once]
 pub(crate) async fn single_out(
-    node: &Operations,
+    node: &HandlerContext,
     who: Principal,
     until_ms: u64,
     is_meant: UrlPredicate,
     if_full: IfFull,
-) -> Result<Vec<PackToRemove>, OpError> {
+) -> Result<Vec<PackBlockingRemoval>, OpError> {
     let store = store_of(node).ok_or_else(OpError::stopping)?;
     let own = store.clone();
     let search = move || {
@@ -388,7 +388,7 @@ pub(crate) async fn single_out(
             dissolve(node, &store, pack, if_full).await?
         };
         if stays_whole || obstacle.is_some() {
-            left.push(PackToRemove {
+            left.push(PackBlockingRemoval {
                 pack,
                 file,
                 obstacle,

@@ -51,12 +51,12 @@ pub(crate) struct ClusterCopies {
 
 /// What a node remembers of the files that are read in ranges.
 #[derive(Debug)]
-pub(crate) struct RangeReaders {
+pub(crate) struct RangeReadHistory {
     patterns: Mutex<ExpiringMap<TaskId, Pattern>>,
     answers: Mutex<ExpiringMap<TaskId, Answer>>,
 }
 
-impl Default for RangeReaders {
+impl Default for RangeReadHistory {
     fn default() -> Self {
         Self {
             patterns: Mutex::new(ExpiringMap::with_limit(PATTERN_TTL, MAX_FILES)),
@@ -65,7 +65,7 @@ impl Default for RangeReaders {
     }
 }
 
-impl RangeReaders {
+impl RangeReadHistory {
     /// Notes a request, and returns whether it is a sparse reader's.
     pub(crate) fn add(&self, task: TaskId, range: &Range<u64>, length: Option<u64>) -> bool {
         let patterns = self.patterns.lock();

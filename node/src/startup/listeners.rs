@@ -13,16 +13,16 @@ use futures::FutureExt as _;
 
 use crate::config::{Config, FOLDER_MODE};
 use crate::control::{self, ControlListener, Guests, ListenError, SOCKET_NAME};
-use crate::driver::DriverContext;
+use crate::driver::SharedHandles;
 use crate::handle::Handle;
 use crate::node::StartOptions;
 use crate::ops::serve_peers;
 use crate::startup::error::StartError;
-use crate::web::StatusPage;
+use crate::web::StatusPageListener;
 
 /// The bound sockets, which accept nothing yet.
 pub(crate) struct Listeners {
-    page: Option<StatusPage>,
+    page: Option<StatusPageListener>,
     control: Vec<ControlListener>,
 }
 
@@ -35,11 +35,11 @@ impl Listeners {
     }
 
     pub(crate) fn status_addr(&self) -> Option<SocketAddr> {
-        self.page.as_ref().map(StatusPage::addr)
+        self.page.as_ref().map(StatusPageListener::addr)
     }
 
     /// Serves from [`Hooks::start_answering`](crate::internal_api::Hooks::start_answering) until the node stops.
-    pub(crate) fn serve(self, context: &DriverContext, handle: &Handle) {
+    pub(crate) fn serve(self, context: &SharedHandles, handle: &Handle) {
         let (ops, stop) = (&handle.ops, &context.stop);
         let uid = rustix::process::geteuid().as_raw();
         let members = serve_peers(Arc::clone(ops), context.transport.clone()).boxed();
@@ -63,11 +63,11 @@ impl Listeners {
 async fn status_page(
     config: &Config,
     options: &StartOptions,
-) -> Result<Option<StatusPage>, StartError> {
+) -> Result<Option<StatusPageListener>, StartError> {
     let Some(addr) = config.status.filter(|_| config.role == Role::Daemon) else {
         return Ok(None);
     };
-    let page = StatusPage::bind(addr, options.status_tls.clone()).await;
+    let page = StatusPageListener::bind(addr, options.status_tls.clone()).await;
     page.map(Some)
         .map_err(|source| StartError::Status { addr, source })
 }

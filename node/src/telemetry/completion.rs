@@ -11,7 +11,7 @@ use dfnode_source::Redacted;
 use serde_json::json;
 use tracing::{debug, info, warn};
 
-use crate::ops::Operations;
+use crate::ops::HandlerContext;
 use crate::telemetry::display_names::shorten;
 use crate::telemetry::journal::DownloadTicket;
 
@@ -56,12 +56,12 @@ pub(crate) struct DownloadStart {
     parent: Option<TraceParent>,
     ticket: DownloadTicket,
     metrics: Metrics,
-    ops: Weak<Operations>,
+    ops: Weak<HandlerContext>,
 }
 
 impl DownloadStart {
     pub(crate) fn new(
-        node: &Arc<Operations>,
+        node: &Arc<HandlerContext>,
         caller: Caller,
         request: &Fetch,
         ticket: DownloadTicket,
@@ -144,7 +144,7 @@ impl DownloadStart {
         }
     }
 
-    fn log(&self, node: &Operations, ending: &DownloadResult, user: Option<&str>) {
+    fn log(&self, node: &HandlerContext, ending: &DownloadResult, user: Option<&str>) {
         let summary = &ending.summary;
         macro_rules! log {
             ($level:ident, $error:expr, $message:literal) => {
@@ -193,7 +193,7 @@ impl DownloadStart {
         }
     }
 
-    fn trace(&self, node: &Operations, ending: &DownloadResult, user: Option<&str>) {
+    fn trace(&self, node: &HandlerContext, ending: &DownloadResult, user: Option<&str>) {
         let Some(mut span) = node.traces.begin_download(self.parent, ending) else {
             return;
         };

@@ -16,13 +16,13 @@ type HostNames = Box<dyn Fn(&PeerId) -> Option<String> + Send + Sync>;
 
 /// Looks up names.
 #[derive(Default)]
-pub(crate) struct Names {
+pub(crate) struct HostAndUserNames {
     /// Only the program can read the members' cards.
     pub(crate) hosts: OnceLock<HostNames>,
     users: Mutex<BTreeMap<u32, String>>,
 }
 
-impl Names {
+impl HostAndUserNames {
     /// A member's name or address, or else the id that `dfnode peers` shows.
     pub(crate) fn host(&self, peer: &PeerId) -> String {
         let name = self.hosts.get().and_then(|name_of| name_of(peer));
@@ -43,7 +43,7 @@ impl Names {
     }
 }
 
-impl fmt::Debug for Names {
+impl fmt::Debug for HostAndUserNames {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Names")
     }

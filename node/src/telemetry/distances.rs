@@ -14,9 +14,9 @@ const MAX_PEERS: usize = 256;
 
 /// The shortest round trip to each peer, and when it last had a link, in milliseconds since 1970.
 #[derive(Debug, Default)]
-pub(crate) struct Distances(Mutex<BTreeMap<PeerId, (Duration, u64)>>);
+pub(crate) struct PeerRoundTrips(Mutex<BTreeMap<PeerId, (Duration, u64)>>);
 
-impl Distances {
+impl PeerRoundTrips {
     /// Takes the shortest round trips of the open links. Only the shortest is free of queues and of waits for a processor.
     pub(crate) fn note(&self, links: impl Iterator<Item = (PeerId, Duration)>) {
         let (mut known, now) = (self.recent(), unix_millis());

@@ -25,7 +25,7 @@ use self::activity::{Activity, FlowTotals};
 pub(crate) use self::requests::answer;
 pub use self::requests::start;
 use self::suppliers::PendingRequest;
-pub(crate) use self::suppliers::TraceUploads;
+pub(crate) use self::suppliers::RequestUploadSpans;
 use crate::telemetry::display_names::shorten;
 
 /// Counts the spans that no receiver got.
@@ -77,7 +77,7 @@ pub struct Sampler {
 
 /// A node's part in traces. It does nothing until [`start`].
 #[derive(Debug, Default)]
-pub(crate) struct Traces(OnceLock<Tracer>);
+pub(crate) struct OptionalTracer(OnceLock<Tracer>);
 
 #[derive(Debug)]
 struct Tracer {
@@ -118,7 +118,7 @@ impl Sampler {
     }
 }
 
-impl Traces {
+impl OptionalTracer {
     /// Notes that `bytes` of a task have moved. Zero marks the start or the end of a transfer.
     pub(crate) fn note(&self, now: Now, task: TaskId, flow: ByteRoute, bytes: u64) {
         self.add(now, task, flow, bytes, None);

@@ -14,11 +14,11 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::time::{sleep_until, timeout};
 
-use super::suppliers::{ASK_TIMEOUT, PendingRequest, TraceUploads};
+use super::suppliers::{ASK_TIMEOUT, PendingRequest, RequestUploadSpans};
 use super::{DROPPED, Sampler, Span, Tracer};
 use crate::Handle;
 use crate::driver::Command;
-use crate::ops::{Call, OpError, Operation as _, Operations, Principal};
+use crate::ops::{Call, HandlerContext, OpError, Operation as _, Principal};
 
 /// The limits on spans that wait for the exporter, and on requests that wait to be sent.
 const MAX_WAITING_SPANS: usize = 4096;
@@ -44,12 +44,12 @@ pub fn start(node: &Handle, sampler: Sampler) -> mpsc::Receiver<Span> {
 
 /// A node that does not trace answers like a release that cannot.
 pub(crate) async fn answer(
-    node: Arc<Operations>,
+    node: Arc<HandlerContext>,
     who: Principal,
-    request: TraceUploads,
+    request: RequestUploadSpans,
 ) -> Result<(), OpError> {
     let tracer = node.traces.0.get();
-    let tracer = tracer.ok_or_else(|| OpError::too_old(TraceUploads::NAME))?;
+    let tracer = tracer.ok_or_else(|| OpError::too_old(RequestUploadSpans::NAME))?;
     if let Principal::Peer(asker) = who {
         tracer.answer(asker, node.news.names.host(&asker), request);
     }
@@ -57,7 +57,11 @@ pub(crate) async fn answer(
 }
 
 /// Sends the requests until the node is gone.
-async fn send_all(node: Weak<Operations>, me: PeerId, mut waiting: mpsc::Receiver<PendingRequest>) {
+async fn send_all(
+    node: Weak<HandlerContext>,
+    me: PeerId,
+    mut waiting: mpsc::Receiver<PendingRequest>,
+) {
     let inquiries = stream::poll_fn(|context| waiting.poll_recv(context));
     let ask = |inquiry| {
         let asking = Box::pin(send(Weak::clone(&node), me, inquiry));
@@ -67,7 +71,11 @@ async fn send_all(node: Weak<Operations>, me: PeerId, mut waiting: mpsc::Receive
     inquiries.for_each_concurrent(MAX_ASKING, ask).await;
 }
 
-async fn send(node: Weak<Operations>, me: PeerId, inquiry: PendingRequest) -> Result<(), OpError> {
+async fn send(
+    node: Weak<HandlerContext>,
+    me: PeerId,
+    inquiry: PendingRequest,
+) -> Result<(), OpError> {
     let PendingRequest {
         to,
         began,

@@ -24,7 +24,7 @@ pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks a member for the spans of what it sent to the asker. Other releases read this JSON.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct TraceUploads {
+pub(crate) struct RequestUploadSpans {
     task: TaskId,
     parent: TraceParent,
     /// How long ago the download began.
@@ -39,7 +39,7 @@ pub(super) struct PendingRequest {
     pub(super) to: PeerId,
     pub(super) began: Now,
     pub(super) due: Now,
-    pub(super) request: TraceUploads,
+    pub(super) request: RequestUploadSpans,
 }
 
 impl Tracer {
@@ -79,7 +79,7 @@ impl Tracer {
         // Only the main supplier goes on, so that no node is asked twice.
         let mut known = Some(known);
         for (_, to) in suppliers {
-            let request = TraceUploads {
+            let request = RequestUploadSpans {
                 task,
                 parent: span.id,
                 age_ms: 0,
@@ -98,7 +98,7 @@ impl Tracer {
         }
     }
 
-    pub(super) fn answer(&self, asker: PeerId, name: String, request: TraceUploads) {
+    pub(super) fn answer(&self, asker: PeerId, name: String, request: RequestUploadSpans) {
         let now = Clock::now();
         let before = |at: Now, age: Duration| {
             let age = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);

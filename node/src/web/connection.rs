@@ -21,8 +21,8 @@ use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
 use super::pages;
-use crate::ops::Operations;
-use crate::ops::row::{HttpCall, HttpClient};
+use crate::ops::HandlerContext;
+use crate::ops::row::{ClientConnection, HttpCall};
 
 /// A connection takes requests for this long.
 const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
@@ -38,7 +38,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// What all connections share.
 pub(super) struct Server {
-    pub(super) node: Arc<Operations>,
+    pub(super) node: Arc<HandlerContext>,
     pub(super) tls: Option<TlsAcceptor>,
     /// On other addresses than loopback, the legitimate host names are unknown.
     pub(super) takes_any_host: bool,
@@ -52,7 +52,7 @@ impl Server {
         };
         let tls = self.tls.as_ref().filter(|_| first == [TLS_HANDSHAKE]);
         let has_tls = tls.is_some();
-        let client = HttpClient { addr, has_tls };
+        let client = ClientConnection { addr, has_tls };
         let Some(tls) = tls else {
             return self.serve_http(Box::new(stream), client).await;
         };
@@ -63,7 +63,7 @@ impl Server {
         }
     }
 
-    async fn serve_http(&self, stream: Box<dyn Stream>, client: HttpClient) {
+    async fn serve_http(&self, stream: Box<dyn Stream>, client: ClientConnection) {
         let has_token = AtomicBool::new(false);
         let service = service_fn(|request| async {
             Ok::<_, Infallible>(Box::pin(self.route(request, client, &has_token)).await)
@@ -82,7 +82,7 @@ impl Server {
     async fn route(
         &self,
         request: Request<Incoming>,
-        client: HttpClient,
+        client: ClientConnection,
         has_token: &AtomicBool,
     ) -> Response<Body> {
         // A page from another site cannot rebind a name for which this host has a certificate.

@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use self::connection::Server;
-use crate::ops::Operations;
+use crate::ops::HandlerContext;
 
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 1024;
@@ -27,13 +27,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The bound listener of the status page.
 #[derive(Debug)]
-pub(crate) struct StatusPage {
+pub(crate) struct StatusPageListener {
     listener: TcpListener,
     addr: SocketAddr,
     tls: Option<Arc<rustls::ServerConfig>>,
 }
 
-impl StatusPage {
+impl StatusPageListener {
     /// Opens the port.
     pub(crate) async fn bind(
         addr: SocketAddr,
@@ -54,7 +54,7 @@ impl StatusPage {
     }
 
     /// Serves until `stop`.
-    pub(crate) async fn serve(self, node: Arc<Operations>, stop: CancellationToken) {
+    pub(crate) async fn serve(self, node: Arc<HandlerContext>, stop: CancellationToken) {
         let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let tasks = TaskTracker::new();
         let server = Arc::new(Server {

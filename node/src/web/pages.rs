@@ -17,7 +17,7 @@ use url::form_urlencoded;
 use crate::driver::Command;
 use crate::ops::Principal::Viewer;
 use crate::ops::row::Row;
-use crate::ops::{ListPeers, ListTasks, ListWarnings, Operations, ShowStatus};
+use crate::ops::{HandlerContext, ListPeers, ListTasks, ListWarnings, ShowStatus};
 use crate::{WarningKind, json};
 
 type Answer = Response<Body>;
@@ -25,8 +25,8 @@ type Answer = Response<Body>;
 /// Makes a row answer GET and HEAD with `handler`.
 pub(crate) fn page<F>(
     mut row: Row,
-    node: &Weak<Operations>,
-    handler: fn(Arc<Operations>, Uri) -> F,
+    node: &Weak<HandlerContext>,
+    handler: fn(Arc<HandlerContext>, Uri) -> F,
 ) -> Row
 where
     F: Future<Output = Answer> + Send + 'static,
@@ -54,15 +54,15 @@ fn only_reads(method: &Method) -> bool {
     method == Method::GET || method == Method::HEAD
 }
 
-pub(crate) async fn console(_: Arc<Operations>, uri: Uri) -> Answer {
+pub(crate) async fn console(_: Arc<HandlerContext>, uri: Uri) -> Answer {
     super::console::file(uri.path()).map_or_else(|| refusal(&Method::GET), |file| file.map(body))
 }
 
-pub(crate) async fn health(_: Arc<Operations>, _: Uri) -> Answer {
+pub(crate) async fn health(_: Arc<HandlerContext>, _: Uri) -> Answer {
     line(StatusCode::OK, "ok")
 }
 
-pub(crate) async fn readiness(node: Arc<Operations>, _: Uri) -> Answer {
+pub(crate) async fn readiness(node: Arc<HandlerContext>, _: Uri) -> Answer {
     let why_not = if node.stopping.is_cancelled() {
         "stopping"
     } else if !node.joined.is_cancelled() && has_failed_to_join(&node).await
@@ -86,7 +86,7 @@ crate::operations! {
     "refresh-metrics": RefreshMetrics => (), View;
 }
 
-pub(crate) async fn metrics(node: Arc<Operations>, _: Uri) -> Answer {
+pub(crate) async fn metrics(node: Arc<HandlerContext>, _: Uri) -> Answer {
     node.view(Viewer, RefreshMetrics).await;
     let status = node.view(Viewer, ShowStatus).await;
     let text = super::metrics::render(&status, has_failed_to_join(&node).await, &node.metrics);
@@ -94,13 +94,13 @@ pub(crate) async fn metrics(node: Arc<Operations>, _: Uri) -> Answer {
     answer(StatusCode::OK, kind, text)
 }
 
-async fn has_failed_to_join(node: &Operations) -> bool {
+async fn has_failed_to_join(node: &HandlerContext) -> bool {
     let warnings = node.view(Viewer, ListWarnings).await;
     warnings.iter().any(|one| one.kind == WarningKind::Join)
 }
 
 /// The shared schema, plus the aliases that clients of the first release read.
-pub(crate) async fn status(node: Arc<Operations>, _: Uri) -> Answer {
+pub(crate) async fn status(node: Arc<HandlerContext>, _: Uri) -> Answer {
     let status = node.view(Viewer, ShowStatus).await;
     let mut object = json::status(&status, &node.view(Viewer, ListWarnings).await, &node.data);
     if let bytes @ 1.. = node.news.from_parent.get() {
@@ -113,7 +113,7 @@ pub(crate) async fn status(node: Arc<Operations>, _: Uri) -> Answer {
 }
 
 /// The shared schema, plus the alias that clients of the first release read.
-pub(crate) async fn peers(node: Arc<Operations>, _: Uri) -> Answer {
+pub(crate) async fn peers(node: Arc<HandlerContext>, _: Uri) -> Answer {
     let object = |peer: &PeerView| {
         let mut object = json::peer(peer);
         object["rtt"] = json!(peer.rtt);
@@ -124,7 +124,7 @@ pub(crate) async fn peers(node: Arc<Operations>, _: Uri) -> Answer {
 }
 
 /// Lists all visible tasks, or with `newest=COUNT` the most recently used ones.
-pub(crate) async fn tasks(node: Arc<Operations>, uri: Uri) -> Answer {
+pub(crate) async fn tasks(node: Arc<HandlerContext>, uri: Uri) -> Answer {
     let Ok(newest) = parameter(&uri, "newest").map(|it| it.parse()).transpose() else {
         let advice = "`newest` is a number of tasks, as in `/api/v1/tasks?newest=100`";
         return line(StatusCode::BAD_REQUEST, advice);
@@ -133,7 +133,7 @@ pub(crate) async fn tasks(node: Arc<Operations>, uri: Uri) -> Answer {
 }
 
 /// Describes the pieces of `task=ID`, from number `first` on.
-pub(crate) async fn pieces(node: Arc<Operations>, uri: Uri) -> Answer {
+pub(crate) async fn pieces(node: Arc<HandlerContext>, uri: Uri) -> Answer {
     let task = parameter(&uri, "task").and_then(|it| blake3::Hash::from_hex(it).ok());
     let first = parameter(&uri, "first").map_or(Ok(0), |it| it.parse());
     let (Some(task), Ok(first)) = (task, first) else {

@@ -4,7 +4,8 @@ use dfnode_tracker::{Holds, MAX_BLOCKS, SignedBatch, TaskId};
 
 use super::index::indexed;
 use super::record::{
-    BegunRecord, Kind, Record, SpareCopyRecord, TaskRecord, Unreadable, frame, framed, unframe,
+    Kind, PartialBlocksRecord, Record, SpareCopyRecord, TaskRecord, Unreadable, frame, framed,
+    unframe,
 };
 use dfnode_testkit::input::Input;
 
@@ -25,7 +26,7 @@ pub fn record(bytes: &[u8]) {
     reads_back::<TaskRecord>(&task);
     reads_back::<Holds>(&holds);
     reads_back::<SignedBatch>(&batch);
-    reads_back::<BegunRecord>(&begun);
+    reads_back::<PartialBlocksRecord>(&begun);
     let batches = vec![(number, unframe(&batch))];
     let id = TaskId::from_bytes([1; 32]);
     if let Ok(indexed) = indexed(id, &task, &holds, batches) {

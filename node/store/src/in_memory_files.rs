@@ -21,7 +21,7 @@ pub(crate) use self::list::InMemoryFiles;
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::packs::InPack;
-use crate::{NewTask, Pin, PutError, Store, StoreEvent, TaskSummary};
+use crate::{ImportedTask, Pin, PutError, Store, StoreEvent, TaskSummary};
 
 /// The limit on the memory of the loose files that are not in use. Each counts [`ENTRY_BYTES`] more.
 const MAX_LOOSE_BYTES: u64 = 32 * 1024 * 1024;
@@ -33,7 +33,7 @@ const LIFETIME: Duration = Duration::from_secs(30);
 
 /// The room that a loose file may take on the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DiskAllowance {
+pub enum SpillPolicy {
     /// What is free within all limits.
     Spare,
     /// What its pack leaves.
@@ -45,7 +45,7 @@ pub enum DiskAllowance {
 /// Lets the files of a pack lie on the disk beside it, without evicting anything for them. If the pack is still there when
 /// this is dropped, those copies go.
 #[derive(Debug)]
-pub struct OverQuotaPermit {
+pub struct UnpackPermit {
     store: Store,
     pack: TaskId,
     bytes: u64,
@@ -54,7 +54,7 @@ pub struct OverQuotaPermit {
     files: Vec<(TaskId, Pin)>,
 }
 
-impl OverQuotaPermit {
+impl UnpackPermit {
     /// Writes loose files to the disk, and returns whether all are there. Blocking.
     pub fn copy(&mut self, files: Vec<(TaskId, Pin)>) -> bool {
         self.files = files;
@@ -68,7 +68,7 @@ impl OverQuotaPermit {
                     .set_used_at_ms(task, oldest.saturating_sub(1));
             }
             let entry = inner.entry(task);
-            entry.is_some_and(|entry| inner.settle(&entry, DiskAllowance::OfPack))
+            entry.is_some_and(|entry| inner.settle(&entry, SpillPolicy::OfPack))
         };
         self.has_room && self.files.iter().all(|it| copy(it.0))
     }
@@ -77,7 +77,7 @@ impl OverQuotaPermit {
     pub fn finish(mut self) -> usize {
         let mut lost = 0;
         for (task, _in_use) in std::mem::take(&mut self.files) {
-            if self.store.settle(task, DiskAllowance::OfPack) {
+            if self.store.settle(task, SpillPolicy::OfPack) {
                 self.store.touch(task);
             } else {
                 // Another pack may have an older version.
@@ -89,7 +89,7 @@ impl OverQuotaPermit {
     }
 }
 
-impl Drop for OverQuotaPermit {
+impl Drop for UnpackPermit {
     fn drop(&mut self) {
         let inner = self.store.inner();
         for (task, in_use) in std::mem::take(&mut self.files) {
@@ -137,7 +137,7 @@ impl Store {
     /// If they do not have the version's length.
     pub fn add_loose(
         &self,
-        NewTask { task, meta, about }: NewTask,
+        ImportedTask { task, meta, about }: ImportedTask,
         batch: SignedBatch,
         bytes: Bytes,
     ) -> Result<(), PutError> {
@@ -159,7 +159,7 @@ impl Store {
 
     /// Writes a task to the disk, if it is loose and finds room. Returns whether it is there; no pack stands for it then.
     /// Blocking.
-    pub fn settle(&self, task: TaskId, room: DiskAllowance) -> bool {
+    pub fn settle(&self, task: TaskId, room: SpillPolicy) -> bool {
         let Some(entry) = self.inner().entry(task) else {
             return false;
         };
@@ -176,7 +176,7 @@ impl Store {
         self.touch(pack);
         self.make_regular(pack);
         if let Some(entry) = self.inner().entry(task) {
-            self.inner().settle(&entry, DiskAllowance::Any);
+            self.inner().settle(&entry, SpillPolicy::Any);
             self.relist(&entry);
         }
     }
@@ -235,7 +235,7 @@ impl Store {
     }
 
     /// Prepares to copy these `files` out of a pack that is about to go. Blocking.
-    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> OverQuotaPermit {
+    pub fn leave_pack(&self, pack: TaskId, files: &[InPack]) -> UnpackPermit {
         let (inner, lengths) = (self.inner(), files.iter().map(|it| it.row().length));
         let padded = lengths
             .clone()
@@ -243,7 +243,7 @@ impl Store {
         let has_room = inner.free_bytes() >= padded.sum::<u64>();
         let (store, bytes) = (self.clone(), lengths.sum());
         inner.leaving_bytes.fetch_add(bytes, Ordering::Relaxed);
-        OverQuotaPermit {
+        UnpackPermit {
             store,
             pack,
             bytes,
@@ -264,7 +264,7 @@ impl Store {
 }
 
 impl Inner {
-    fn settle(&self, entry: &Arc<Entry>, room: DiskAllowance) -> bool {
+    fn settle(&self, entry: &Arc<Entry>, room: SpillPolicy) -> bool {
         let _one_at_a_time = self
             .admission
             .lock()
@@ -274,12 +274,12 @@ impl Inner {
         };
         let need = bytes.len() as u64;
         let has_room = match room {
-            DiskAllowance::Spare => {
+            SpillPolicy::Spare => {
                 let (config, free) = (self.limits_for(entry), self.free_bytes());
                 self.catalog().has_spare_room(&config, need, free)
             }
-            DiskAllowance::OfPack => true,
-            DiskAllowance::Any => self.make_room(entry, need).is_ok(),
+            SpillPolicy::OfPack => true,
+            SpillPolicy::Any => self.make_room(entry, need).is_ok(),
         };
         if !has_room {
             return false;

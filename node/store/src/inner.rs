@@ -19,17 +19,17 @@ use tracing::{debug, warn};
 
 use super::catalog::Catalog;
 use super::clock::SteadyClock;
-use super::entry::{BlockLocation, Digests, Entry, ReservationState};
+use super::entry::{BlockLocation, Entry, ReservationState, SignedBlockDigests};
 use super::error::{ReadError, ReserveError};
 use super::holds::HoldTable;
 use super::index::Index;
 use super::origin_info::About;
 use super::outside::{OutsideTasks, saved_path};
-use super::{DEFAULT_SHARE_SPACE, Portion, ReservationNeeds, StoreConfig, StoreEvent};
+use super::{DEFAULT_SHARE_SPACE, Portion, ReservationScope, StoreConfig, StoreEvent};
 use crate::blocks::committer::Committer;
 use crate::blocks::files::{is_disk_fault, path_in, unlink};
 use crate::blocks::progress::WriteFailure;
-use crate::blocks::writer::{Part, WriteJob, WriteQueue};
+use crate::blocks::writer::{BlockPart, WriteJob, WriteQueue};
 use crate::space::policy::SpaceDecision;
 
 pub(super) struct Inner {
@@ -165,7 +165,7 @@ impl Inner {
     }
 
     /// Reserves space for a new entry and creates its file. Blocking.
-    pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: ReservationNeeds) {
+    pub(super) fn open(self: &Arc<Self>, entry: &Arc<Entry>, wanted: ReservationScope) {
         let made = self.admit_for(entry, wanted).and_then(|()| {
             entry.create_file().map_err(|error| ReserveError::Io {
                 why: error.to_string(),
@@ -176,7 +176,7 @@ impl Inner {
                 self.queue.push(waiting.into_iter().map(|block| WriteJob {
                     entry: Arc::clone(entry),
                     block,
-                    part: Part::Whole,
+                    part: BlockPart::Whole,
                 }));
                 self.committer.touch(entry, 0);
                 entry.announce();
@@ -350,7 +350,7 @@ impl Inner {
 
     /// Returns a task's signed digests. Blocking. An unreadable index is an error, because an empty set of digests
     /// would accept every block.
-    pub(super) fn digests(&self, entry: &Entry) -> Result<Arc<Digests>, ReadError> {
+    pub(super) fn digests(&self, entry: &Entry) -> Result<Arc<SignedBlockDigests>, ReadError> {
         if let Some(digests) = entry.digests() {
             return Ok(digests);
         }

@@ -62,18 +62,18 @@ pub use self::entry::MAX_FRESH_TIME;
 pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 use self::inner::Inner;
 #[doc(hidden)]
-pub use self::lookup::locate::{LocatedVersion, Location};
-pub use self::lookup::view::{NewTask, StoreEvent, StoreStats, StoredTask, TaskSummary};
+pub use self::lookup::locate::{LocatedVersion, LocationKind};
+pub use self::lookup::view::{ImportedTask, StoreEvent, StoreStats, StoredTask, TaskSummary};
 pub use self::origin_info::About;
 use self::recovery::lock::FolderLock;
 pub use self::recovery::reopen::{clear, remove_oldest_file};
 pub use self::recovery::startup_tasks::StoredTasks;
 #[doc(hidden)]
-pub use self::space::reservation_purpose::ReservationNeeds;
+pub use self::space::reservation_purpose::ReservationScope;
 pub use self::space::reserve::Pin;
 pub use self::space::retention_budget::SpaceLimits;
 pub use self::space::size_or_percent::{DEFAULT_SHARE_SPACE, Portion};
-pub use self::space::space_notifier::{CacheRetries, SpaceWatch, SpaceWatches, WORTH_BYTES};
+pub use self::space::space_notifier::{CacheRetries, SpaceWatch, SpaceWatchFactory, WORTH_BYTES};
 #[doc(hidden)]
 pub use self::{clock::SteadyClock, holds::in_memory::UnsavedHold, previous_version::version_id};
 
@@ -81,7 +81,7 @@ pub use self::{clock::SteadyClock, holds::in_memory::UnsavedHold, previous_versi
 ///
 /// Dropping the last handle writes and commits all pending data, then unlocks the folder.
 #[derive(Debug, Clone)]
-pub struct Store(Arc<Threads>);
+pub struct Store(Arc<BackgroundThreads>);
 
 /// The result of [`Store::open`].
 #[derive(Debug)]
@@ -94,7 +94,7 @@ pub struct Opened {
     pub events: mpsc::UnboundedReceiver<StoreEvent>,
 }
 
-struct Threads {
+struct BackgroundThreads {
     inner: Arc<Inner>,
     writers: Mutex<Vec<JoinHandle<()>>>,
     committer: Mutex<Option<JoinHandle<()>>>,
@@ -104,7 +104,7 @@ struct Threads {
     _lock: FolderLock,
 }
 
-impl std::fmt::Debug for Threads {
+impl std::fmt::Debug for BackgroundThreads {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Store")
             .field("folder", &self.inner.folder)
@@ -153,7 +153,7 @@ impl Store {
             .map_err(failed)?;
         let committer =
             spawn(&inner, "store-commit".to_owned(), blocks::committer::run).map_err(failed)?;
-        let threads = Threads {
+        let threads = BackgroundThreads {
             inner,
             writers: Mutex::new(writers),
             committer: Mutex::new(Some(committer)),
@@ -253,7 +253,7 @@ fn spawn(inner: &Arc<Inner>, name: String, run: fn(&Inner)) -> io::Result<JoinHa
     })
 }
 
-impl Drop for Threads {
+impl Drop for BackgroundThreads {
     fn drop(&mut self) {
         self.inner.queue.stop();
         let writers =

@@ -114,7 +114,7 @@ impl InPack {
 
 /// Keeps the table of a pack that may not be in the cache yet.
 #[derive(Debug)]
-pub struct PendingPack {
+pub struct PackTableGuard {
     _token: Arc<()>,
 }
 
@@ -300,7 +300,7 @@ impl Store {
     /// # Errors
     /// If the disk is full or fails.
     #[doc(hidden)]
-    pub fn add_pack(&self, pack: TaskId, table: &PackContents) -> io::Result<PendingPack> {
+    pub fn add_pack(&self, pack: TaskId, table: &PackContents) -> io::Result<PackTableGuard> {
         let mut text = serde_json::to_vec(table)?;
         text.push(b'\n');
         // Others must not wait for the disk.
@@ -323,7 +323,7 @@ impl Store {
         let known = known.ok_or(io::ErrorKind::QuotaExceeded)?;
         let token = known.awaited.upgrade().unwrap_or_default();
         (known.awaited, known.unpacked) = (Arc::downgrade(&token), BTreeMap::new());
-        Ok(PendingPack { _token: token })
+        Ok(PackTableGuard { _token: token })
     }
 
     /// The packs of which the cache has something.

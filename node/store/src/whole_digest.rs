@@ -64,10 +64,10 @@ pub enum DigestError {
 
 /// Several digests of the same bytes, taken in one pass.
 #[derive(Debug, Clone)]
-pub struct Hasher(Vec<State>);
+pub struct Hasher(Vec<AlgorithmState>);
 
 #[derive(Clone)]
-enum State {
+enum AlgorithmState {
     /// Uses assembly, which is two to three times as fast as portable code on CPUs without SHA instructions. This
     /// matters because every host hashes every image layer.
     Sha256(Context),
@@ -75,7 +75,7 @@ enum State {
     Blake3(Box<blake3::Hasher>),
 }
 
-impl fmt::Debug for State {
+impl fmt::Debug for AlgorithmState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let algorithm = match self {
             Self::Sha256(_) => Algorithm::Sha256,
@@ -90,9 +90,9 @@ impl Hasher {
     /// Creates a hasher for `algorithms`.
     pub fn new(algorithms: &[Algorithm]) -> Self {
         let state = |algorithm: &Algorithm| match algorithm {
-            Algorithm::Sha256 => State::Sha256(Context::new(&SHA256)),
-            Algorithm::Md5 => State::Md5(Md5::new()),
-            Algorithm::Blake3 => State::Blake3(Box::default()),
+            Algorithm::Sha256 => AlgorithmState::Sha256(Context::new(&SHA256)),
+            Algorithm::Md5 => AlgorithmState::Md5(Md5::new()),
+            Algorithm::Blake3 => AlgorithmState::Blake3(Box::default()),
         };
         Self(algorithms.iter().map(state).collect())
     }
@@ -101,9 +101,9 @@ impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
         for state in &mut self.0 {
             match state {
-                State::Sha256(hasher) => hasher.update(bytes),
-                State::Md5(hasher) => hasher.update(bytes),
-                State::Blake3(hasher) => drop(hasher.update(bytes)),
+                AlgorithmState::Sha256(hasher) => hasher.update(bytes),
+                AlgorithmState::Md5(hasher) => hasher.update(bytes),
+                AlgorithmState::Blake3(hasher) => drop(hasher.update(bytes)),
             }
         }
     }
@@ -111,13 +111,13 @@ impl Hasher {
     /// The digests, in the order of the algorithms.
     pub fn finish(self) -> Vec<Digest> {
         let finish = |state| match state {
-            State::Sha256(hasher) => {
+            AlgorithmState::Sha256(hasher) => {
                 let mut digest = [0; 32];
                 digest.copy_from_slice(hasher.finish().as_ref());
                 Digest::Sha256(digest)
             }
-            State::Md5(hasher) => Digest::Md5(hasher.finalize().into()),
-            State::Blake3(hasher) => Digest::Blake3(*hasher.finalize().as_bytes()),
+            AlgorithmState::Md5(hasher) => Digest::Md5(hasher.finalize().into()),
+            AlgorithmState::Blake3(hasher) => Digest::Blake3(*hasher.finalize().as_bytes()),
         };
         self.0.into_iter().map(finish).collect()
     }
@@ -246,7 +246,7 @@ async fn follow(
 ) -> Result<Vec<Digest>, DigestError> {
     let (mut hasher, mut done, mut epoch) = (empty.clone(), 0, progress.borrow().epoch);
     loop {
-        let seen = HashProgress::of(&progress.borrow_and_update());
+        let seen = ReadablePrefix::of(&progress.borrow_and_update());
         if seen.gone {
             return Err(DigestError::Gone);
         }
@@ -284,7 +284,7 @@ async fn follow_blocks(
     let (mut hasher, mut next, mut epoch) = (empty.clone(), 0, progress.borrow().epoch);
     let blocks = progress.borrow().layout.blocks();
     loop {
-        let seen = HashProgress::of(&progress.borrow_and_update());
+        let seen = ReadablePrefix::of(&progress.borrow_and_update());
         if seen.gone {
             return Err(DigestError::Gone);
         }
@@ -316,7 +316,7 @@ async fn follow_blocks(
 }
 
 /// The fields of [`Progress`] that hashing needs.
-struct HashProgress {
+struct ReadablePrefix {
     epoch: u32,
     readable: u64,
     /// The file's length, once it is complete.
@@ -325,7 +325,7 @@ struct HashProgress {
     gone: bool,
 }
 
-impl HashProgress {
+impl ReadablePrefix {
     fn of(progress: &Progress) -> Self {
         Self {
             epoch: progress.epoch,

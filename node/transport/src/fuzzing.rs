@@ -19,7 +19,7 @@ use crate::blocks::header::{BlockHeader, HEADER_BYTES};
 use crate::connection::key_proof::{
     ANSWER_BYTES, HELLO_BYTES, LocalPeer, check_answer, check_hello, hello,
 };
-use crate::crypto::replay::{ALIVE, SeenCounters, SenderSession, WINDOW};
+use crate::crypto::replay::{ALIVE, ReplayFilter, SenderSession, WINDOW};
 use crate::crypto::seal::{MAX_PACKET_BODY_BYTES, PacketKind, SEAL_BYTES, Seal};
 use crate::net::demux::{QUIC_FIXED_BIT, sort_segments};
 
@@ -78,7 +78,7 @@ pub fn seal(bytes: &[u8]) {
 /// start may change it, or another start once the current one is silent.
 pub fn replay(bytes: &[u8]) {
     let mut input = Input(bytes);
-    let mut seen = SeenCounters::default();
+    let mut seen = ReplayFilter::default();
     let mut came = [BTreeSet::new(), BTreeSet::new()];
     let (mut now, mut heard) = (Now::from_micros(0), [Now::from_micros(0); 2]);
     let (mut leader, mut place) = (None, None);

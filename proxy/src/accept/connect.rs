@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::Instant;
 
-use crate::accept::connection::{Connection, Route, record_failure};
+use crate::accept::connection::{AcceptedConnect, InterceptDecision, record_failure};
 use crate::accept::{blocklist, intercept_check};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
         }
     };
     let client = hyper::upgrade::on(&mut request);
-    let connection = Connection {
+    let connection = AcceptedConnect {
         shared: Arc::clone(shared),
         target,
         socket,
@@ -81,30 +81,32 @@ async fn choose(
     shared: &Arc<ProxyContext>,
     target: &Authority,
     headers: &HeaderMap,
-) -> Result<Route, UpstreamError> {
+) -> Result<InterceptDecision, UpstreamError> {
     let hosts = &shared.client.hosts;
     let dial = || shared.client.connections.tunnel(target, headers);
     let may_be_plain = target.port() != HTTPS_PORT && !hosts.has_recent_handshake(target);
     let why = match (shared.leaves(), hosts.verdict(target)) {
-        (Some(leaves), _) if is_own_registry(target) => return Ok(Route::Intercept(leaves)),
+        (Some(leaves), _) if is_own_registry(target) => {
+            return Ok(InterceptDecision::Intercept(leaves));
+        }
         // Nodes do not trust each other's certificate authorities.
         _ if Via::has_any_node(headers) => Bypass::FromNode,
         (_, Some(IsRegistry::Other | IsRegistry::Unclear)) => {
             intercept_check::no_registry(shared, target)
         }
-        (None, _) => return Ok(Route::Undecided(dial().await?)),
+        (None, _) => return Ok(InterceptDecision::Undecided(dial().await?)),
         _ if hosts.wants_certificate(target) => Bypass::ClientCertificate,
         (Some(leaves), verdict) if verdict.is_none() || may_be_plain => {
             let origin = intercept_check::https(target);
             return match intercept_check::unless_served_stale(shared, &origin, dial()).await {
-                Some(stream) => stream.map(Route::Undecided),
-                None => Ok(Route::Intercept(leaves)),
+                Some(stream) => stream.map(InterceptDecision::Undecided),
+                None => Ok(InterceptDecision::Intercept(leaves)),
             };
         }
         (Some(leaves), _) => match intercept_check::obstacle(shared, target).await? {
             Some(why) => why,
-            None => return Ok(Route::Intercept(leaves)),
+            None => return Ok(InterceptDecision::Intercept(leaves)),
         },
     };
-    Ok(Route::Tunnel(dial().await?, why))
+    Ok(InterceptDecision::Tunnel(dial().await?, why))
 }

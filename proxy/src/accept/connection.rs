@@ -36,7 +36,7 @@ use crate::user_accounting::Account;
 const PARTIAL_HELLO_WAIT: Duration = Duration::from_secs(1);
 
 /// How to handle a connection.
-pub(super) enum Route {
+pub(super) enum InterceptDecision {
     /// Intercept it with a certificate from this cache.
     Intercept(Arc<LeafCache>),
     /// Tunnel it to this stream.
@@ -46,7 +46,7 @@ pub(super) enum Route {
 }
 
 /// An accepted CONNECT.
-pub(super) struct Connection {
+pub(super) struct AcceptedConnect {
     pub(super) shared: Arc<ProxyContext>,
     pub(super) target: Authority,
     pub(super) socket: Option<ClientSocket>,
@@ -57,21 +57,23 @@ pub(super) struct Connection {
     pub(super) headers: HeaderMap,
 }
 
-impl Connection {
+impl AcceptedConnect {
     /// Serves the connection until it closes.
-    pub(super) async fn run(self, client: OnUpgrade, route: Route) {
+    pub(super) async fn run(self, client: OnUpgrade, route: InterceptDecision) {
         let _handshake = self.shared.drain.connection(DOWNLOAD_PAUSE);
         if let Err(error) = self.serve(client, route).await {
             debug!(host = %self.target, %error, "a client's connection broke");
         }
     }
 
-    async fn serve(&self, client: OnUpgrade, route: Route) -> Result<(), BodyError> {
+    async fn serve(&self, client: OnUpgrade, route: InterceptDecision) -> Result<(), BodyError> {
         let client = TokioIo::new(client.await?);
         match route {
-            Route::Intercept(leaves) => self.await_hello(client, &leaves).await,
-            Route::Tunnel(there, why) => self.tunnel(client, &[], Some(there), why).await,
-            Route::Undecided(there) => Box::pin(self.decide(client, there)).await,
+            InterceptDecision::Intercept(leaves) => self.await_hello(client, &leaves).await,
+            InterceptDecision::Tunnel(there, why) => {
+                self.tunnel(client, &[], Some(there), why).await
+            }
+            InterceptDecision::Undecided(there) => Box::pin(self.decide(client, there)).await,
         }
     }
 

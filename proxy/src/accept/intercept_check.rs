@@ -8,7 +8,7 @@ use dfnode_content::registry::stale_if_error;
 use dfnode_content::registry::timeouts::DOCKER_PING_TIMEOUT;
 use dfnode_content::upstream::UpstreamError;
 use dfnode_content::upstream::known_hosts::IsRegistry;
-use dfnode_http::{OutageReason, OutageTimeout};
+use dfnode_http::{FallbackTimeout, StopWaitingReason};
 use dfnode_node::outbound::HttpError;
 use tokio::select;
 use tokio::task::spawn_blocking;
@@ -128,13 +128,13 @@ pub(super) async fn unless_served_stale<T>(
         let is_hub = shared.servers().hubs_at(origin).next().is_some();
         let path = if is_hub { "/" } else { "/v2/" };
         connections
-            .outage_reason(origin, path, OutageTimeout::BRIEF)
+            .outage_reason(origin, path, FallbackTimeout::BRIEF)
             .await;
         if can_serve_stale(shared, origin).await {
             return true;
         }
-        let wait = OutageTimeout::PATIENT.before(DOCKER_PING_TIMEOUT);
-        if connections.outage_reason(origin, path, wait).await == OutageReason::Down {
+        let wait = FallbackTimeout::PATIENT.before(DOCKER_PING_TIMEOUT);
+        if connections.outage_reason(origin, path, wait).await == StopWaitingReason::Down {
             let silence = UpstreamError::Silent(target.to_string());
             shared.client.observe(target, false, Err(&silence));
         }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_content::registry::Base;
+use dfnode_content::registry::BaseUrl;
 use dfnode_content::registry::stale_if_error::HasAlternative;
 use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::upstream::head;
@@ -68,7 +68,7 @@ pub(crate) async fn serve(
     let (namespace, _) = split(uri.query().unwrap_or_default());
     let base = match (&named, &namespace) {
         (Some(url), _) => base_of(url),
-        (None, Some(namespace)) => upstream_of(namespace).map(|origin| Base {
+        (None, Some(namespace)) => upstream_of(namespace).map(|origin| BaseUrl {
             origin,
             prefix: String::new(),
         }),
@@ -80,7 +80,7 @@ pub(crate) async fn serve(
     };
     let is_shared = |origin: &Origin| shared_image::is_registry(&origin.authority);
     let base = match namespace.as_deref().and_then(upstream_of).filter(is_shared) {
-        Some(origin) => Base {
+        Some(origin) => BaseUrl {
             origin,
             prefix: String::new(),
         },
@@ -134,7 +134,7 @@ pub(crate) async fn serve(
 
 /// The registry that a request to the mirror means.
 struct Registry {
-    base: Base,
+    base: BaseUrl,
     /// Whether it is on loopback, where engines try both TLS and plain HTTP.
     guesses_scheme: bool,
     /// The address by which the client knows the mirror.
@@ -251,12 +251,12 @@ pub(crate) fn split(query: &str) -> (Option<String>, String) {
     (namespace, rest.join("&"))
 }
 
-fn base_of(value: &HeaderValue) -> Option<Base> {
+fn base_of(value: &HeaderValue) -> Option<BaseUrl> {
     let mut url = Url::parse(value.to_str().ok()?).ok()?;
     if HUB_NAMES.contains(&url.host_str()?) {
         url.set_host(Some(HUB)).ok()?;
     }
-    Base::of_url(&url)
+    BaseUrl::of_url(&url)
 }
 
 pub(crate) fn upstream_of(namespace: &str) -> Option<Origin> {

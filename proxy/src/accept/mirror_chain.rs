@@ -11,7 +11,7 @@ use dfnode_content::registry::timeouts::ArrivalTime;
 use dfnode_content::registry::{ContentPath, anonymous};
 use dfnode_content::upstream::credential::remove_login;
 use dfnode_content::upstream::{body, head, is_unavailable};
-use dfnode_http::{Body, OutageTimeout};
+use dfnode_http::{Body, FallbackTimeout};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::header::HeaderMap;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use crate::accept::mirror_links::LinkRewriter;
-use crate::accept::routing::{self, HasFallback, ToMirror};
+use crate::accept::routing::{self, HasFallback, ToUpstreamMirror};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
@@ -86,7 +86,7 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
             shared,
             mirror,
             request,
-            Some(HasAlternative(OutageTimeout::BRIEF)),
+            Some(HasAlternative(FallbackTimeout::BRIEF)),
         )
         .await;
         match answer.status() {
@@ -107,7 +107,7 @@ pub(super) async fn serve<F: Future<Output = Response<Body>>>(
     if down.is_empty() {
         return registry(None).await;
     }
-    let answer = registry(Some(HasAlternative(OutageTimeout::PATIENT))).await;
+    let answer = registry(Some(HasAlternative(FallbackTimeout::PATIENT))).await;
     if !is_unavailable(answer.status()) {
         return answer;
     }
@@ -168,7 +168,7 @@ async fn ask(
     let send = |request: Request<()>| async move {
         let mut request = request.map(|()| body::empty());
         request.extensions_mut().insert(HasFallback);
-        request.extensions_mut().insert(ToMirror);
+        request.extensions_mut().insert(ToUpstreamMirror);
         if let Some(came) = came {
             request.extensions_mut().insert(came);
         }

@@ -37,7 +37,7 @@ pub(crate) struct HasFallback;
 
 /// Marks a request to one of an engine's mirrors. Its failure is not that of the pull.
 #[derive(Clone, Copy)]
-pub(crate) struct ToMirror;
+pub(crate) struct ToUpstreamMirror;
 
 /// Serves a request for `origin`, unless it is forbidden.
 pub(crate) async fn serve(
@@ -67,7 +67,8 @@ async fn serve_allowed(
     let client = pull_stats::client_of_blob(&request);
     let is_pull = is_token || reads_image(&request);
     let marks = request.extensions();
-    let is_last = marks.get::<HasAlternative>().is_none() && marks.get::<ToMirror>().is_none();
+    let is_last =
+        marks.get::<HasAlternative>().is_none() && marks.get::<ToUpstreamMirror>().is_none();
     let account = marks.get::<Account>().cloned().unwrap_or_default();
     let parent = trace_parent::of(request.headers());
     let is_get = request.method() == Method::GET;
@@ -145,7 +146,7 @@ async fn route(
         if let Some(listing) = servers
             .stores
             .iter()
-            .find_map(|it| s3::Listing::of(it, origin, &request))
+            .find_map(|it| s3::ListingRequest::of(it, origin, &request))
         {
             return Box::pin(listing.serve(shared, origin, request)).await;
         }

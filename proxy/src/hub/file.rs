@@ -12,12 +12,16 @@ use std::time::Duration;
 use dfnode_api::stale_if_error::DescribedBy;
 use dfnode_content::catalogue::Catalogue;
 use dfnode_content::catalogue::notes::{Notes, is_of_nothing};
-use dfnode_content::upstream::credential::{Credential, for_source, is_plain, may_identify};
+use dfnode_content::upstream::credential::{
+    CredentialFingerprint, for_source, is_plain, may_identify,
+};
 use dfnode_content::upstream::{body, head, set};
-use dfnode_http::{Body, OutageTimeout};
+use dfnode_http::{Body, FallbackTimeout};
 use dfnode_node::get::{Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::internal_api::Observer as _;
-use dfnode_source::hubs::{DigestKind, Expected, File, FileQuery, Hub, HubPath, Mismatch, is_hash};
+use dfnode_source::hubs::{
+    DigestKind, Expected, File, FileLookupOptions, Hub, HubPath, Mismatch, is_hash,
+};
 use dfnode_tracker::SourceFailure;
 use hyper::header::{
     ACCEPT, ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue,
@@ -60,7 +64,7 @@ pub(super) async fn serve(
     let wanted = RequestedRange::of(headers).ok_or(Bypass::Range)?;
     let fetch = fetch_of(shared, place, headers).ok_or(Bypass::HubPath)?;
     let key = (
-        Credential::of(headers, shared.registries.authorizations.hash_key()),
+        CredentialFingerprint::of(headers, shared.registries.authorizations.hash_key()),
         key_of(&[fetch.url.as_str()]),
     );
     let range = (!is_head && wanted != RequestedRange::All).then_some(RangeRequest {
@@ -86,8 +90,8 @@ pub(super) async fn serve(
     let (file, witness) = match shared.hubs.announced.take(&key).filter(|_| follows_head) {
         Some(announced) => announced,
         None => match describe(shared, site, place, &fetch).await? {
-            FileMetadata::File(file, witness) => (file, witness),
-            FileMetadata::Absent { commit } => return Ok(absent(Some(commit))),
+            FileLookup::File(file, witness) => (file, witness),
+            FileLookup::Absent { commit } => return Ok(absent(Some(commit))),
         },
     };
     let pinned = fetch.clone().pinned_to(place, &file).ok();
@@ -173,7 +177,7 @@ pub(super) async fn with_owner(
     place
 }
 
-enum FileMetadata {
+enum FileLookup {
     File(File, DescribedBy),
     /// The notes say that this commit lacks the file.
     Absent {
@@ -186,10 +190,10 @@ async fn describe(
     site: &HubSite,
     place: &HubPath,
     fetch: &Fetch,
-) -> Result<FileMetadata, Bypass> {
+) -> Result<FileLookup, Bypass> {
     // A digest must not be older than the listing against which the client checks the file.
     let listed = shared.hubs.listed.get(&repository_key(place));
-    let question = FileQuery {
+    let question = FileLookupOptions {
         max_age: listed.map_or(Duration::ZERO, |at| at.elapsed()),
         wants_details: true,
     };
@@ -197,7 +201,7 @@ async fn describe(
     let (notes, fetch, place) = (Arc::clone(&shared.notes), fetch.clone(), place.clone());
     let asking = Box::pin(async move { notes.describe(&fetch, &place, question).await });
     match shared.hubs.outlasting_its_client(asking).await {
-        Ok(Ok(file)) => Ok(FileMetadata::File(file, DescribedBy::Hub)),
+        Ok(Ok(file)) => Ok(FileLookup::File(file, DescribedBy::Hub)),
         // The client must see the hub's own words.
         Ok(Err(SourceFailure::Refused { .. })) => {
             shared.stats.refusals.add(1);
@@ -211,8 +215,8 @@ async fn describe(
         Err(recalled) => {
             shared.stats.outage_responses.add(1);
             Ok(match recalled.file {
-                Some(file) => FileMetadata::File(file, DescribedBy::Notes),
-                None => FileMetadata::Absent {
+                Some(file) => FileLookup::File(file, DescribedBy::Notes),
+                None => FileLookup::Absent {
                     commit: recalled.commit,
                 },
             })
@@ -341,8 +345,8 @@ impl AuthorizedFile<'_> {
         let mut patience = Duration::MAX;
         if file.length.is_some() && is_hash(&file.revision) {
             let left = self.head_due.saturating_duration_since(Instant::now());
-            if left < shared.timeouts.node + OutageTimeout::LATE {
-                patience = left.saturating_sub(OutageTimeout::LATE);
+            if left < shared.timeouts.node + FallbackTimeout::LATE {
+                patience = left.saturating_sub(FallbackTimeout::LATE);
             }
         }
         let started = open_within(shared, fetch.clone(), wanted, patience, Duration::ZERO).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dfnode_content::catalogue::notes::{HubPage, Item, NoteBody, Repository, Tree, WantedFiles};
-use dfnode_http::{Body, OutageReason};
+use dfnode_http::{Body, StopWaitingReason};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{HubPath, is_hash};
 use hyper::{Request, Response};
@@ -42,7 +42,7 @@ pub(super) async fn listing(
     top: &HubPath,
     asked: &Request<()>,
     form: &[u8],
-    outage_reason: Option<OutageReason>,
+    outage_reason: Option<StopWaitingReason>,
 ) -> Option<Response<Body>> {
     let uri = asked.uri();
     let (listing, mut place) =

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::stale_if_error::DescribedBy;
-use dfnode_content::upstream::credential::Credential;
+use dfnode_content::upstream::credential::CredentialFingerprint;
 use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_source::hubs::{File, HubPath};
 use futures::future::BoxFuture;
@@ -34,9 +34,9 @@ pub(super) fn repository_key(place: &HubPath) -> Key {
 #[derive(Debug)]
 pub(crate) struct HubState {
     /// The files that a HEAD was answered for. Each authorizes one GET.
-    pub(super) announced: ExpiringMap<(Credential, Key), (File, DescribedBy)>,
+    pub(super) announced: ExpiringMap<(CredentialFingerprint, Key), (File, DescribedBy)>,
     /// What the hub last said of each file, for sparse readers. An entry authorizes nothing.
-    pub(super) described: ExpiringMap<(Credential, Key), File>,
+    pub(super) described: ExpiringMap<(CredentialFingerprint, Key), File>,
     /// When the listing of each repository was last relayed.
     pub(super) listed: ExpiringMap<Key, Instant>,
     /// The files in git whose response has broken off after unchecked bytes.
@@ -51,7 +51,7 @@ impl HubState {
         &self,
         asking: BoxFuture<'static, T>,
     ) -> T {
-        let mut open = OpenRequest {
+        let mut open = FinishInBackground {
             asking: None,
             hubs: self,
         };
@@ -61,12 +61,12 @@ impl HubState {
     }
 }
 
-struct OpenRequest<'a, T: Send + 'static> {
+struct FinishInBackground<'a, T: Send + 'static> {
     asking: Option<BoxFuture<'static, T>>,
     hubs: &'a HubState,
 }
 
-impl<T: Send + 'static> Drop for OpenRequest<'_, T> {
+impl<T: Send + 'static> Drop for FinishInBackground<'_, T> {
     fn drop(&mut self) {
         if let Some(asking) = self.asking.take()
             && let Ok(permit) = Arc::clone(&self.hubs.abandoned).try_acquire_owned()

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use url::{Position, Url};
 
 use super::grants::Grant;
-use super::{SharedGet, is_signed, request};
+use super::{CacheableGet, is_signed, request};
 use crate::bypass::Bypass;
 
 /// A response up to this length is under way before it can be cut off, so the client gets it.
@@ -35,7 +35,7 @@ pub(super) enum Verdict {
 /// Asks the store. On an error the client's request must be relayed. A `public` version needs no right, so its grant
 /// serves every client.
 pub(super) async fn check(
-    client: &SharedGet<'_>,
+    client: &CacheableGet<'_>,
     public: Option<Arc<Grant>>,
 ) -> Result<Verdict, Bypass> {
     if !is_signed(&client.request, &RANGE) {
@@ -81,7 +81,7 @@ pub(super) async fn check(
     Ok(Verdict::Granted(grant))
 }
 
-async fn with_first_byte(client: &SharedGet<'_>) -> Result<Verdict, Bypass> {
+async fn with_first_byte(client: &CacheableGet<'_>) -> Result<Verdict, Bypass> {
     let mut question = copy(&client.request);
     let first_byte = HeaderValue::from_static("bytes=0-0");
     question.headers_mut().insert(RANGE, first_byte);
@@ -98,7 +98,7 @@ async fn with_first_byte(client: &SharedGet<'_>) -> Result<Verdict, Bypass> {
 
 /// What the store gives at `url` to a request without any credential.
 pub(super) async fn anonymously(
-    client: &SharedGet<'_>,
+    client: &CacheableGet<'_>,
     url: &Url,
 ) -> Result<Arc<Grant>, Option<StatusCode>> {
     let mut question = Request::get(&url[Position::BeforePath..]).header(RANGE, "bytes=0-0");
@@ -115,7 +115,10 @@ pub(super) async fn anonymously(
     grant.ok_or(Some(status))
 }
 
-async fn send(client: &SharedGet<'_>, question: Request<Body>) -> Result<Response<Body>, Bypass> {
+async fn send(
+    client: &CacheableGet<'_>,
+    question: Request<Body>,
+) -> Result<Response<Body>, Bypass> {
     client.shared.stats.authorisations.add(1);
     let answer = client
         .shared
@@ -126,7 +129,7 @@ async fn send(client: &SharedGet<'_>, question: Request<Body>) -> Result<Respons
 }
 
 /// The response to a changed request is not the client's, so the store must get the original too.
-async fn refusal(client: &SharedGet<'_>, answer: Response<Body>) -> Bypass {
+async fn refusal(client: &CacheableGet<'_>, answer: Response<Body>) -> Bypass {
     client.shared.stats.refusals.add(1);
     drain(answer).await;
     Bypass::Refused

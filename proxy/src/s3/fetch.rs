@@ -17,7 +17,7 @@ use url::Url;
 
 use super::grants::{Grant, Grants};
 use super::request::{self, Object};
-use super::{SharedGet, authorize, is_signed};
+use super::{CacheableGet, authorize, is_signed};
 use crate::bypass::Bypass;
 
 /// Whether a request to `url` has neither a signature nor a token.
@@ -37,7 +37,7 @@ pub(super) fn anonymous(name: Url, mut web: Url, version: Option<&str>) -> Fetch
 
 /// Also returns what the store gives to anybody, if the request relies on that. It then holds only for that version.
 pub(super) async fn choose(
-    client: &SharedGet<'_>,
+    client: &CacheableGet<'_>,
     object: &Object,
 ) -> Result<(Fetch, Option<Arc<Grant>>), Bypass> {
     let version = client.read.version.as_deref();
@@ -81,7 +81,7 @@ fn on_web(url: Url) -> Fetch {
     fetch
 }
 
-async fn with_node_key(client: &SharedGet<'_>, name: Option<&Url>) -> Option<Fetch> {
+async fn with_node_key(client: &CacheableGet<'_>, name: Option<&Url>) -> Option<Fetch> {
     let fetch = client.shared.node.with_own_key(name?).await;
     let unusable = |error: &String| {
         if client.shared.s3_grants.is_first_failure(error) {
@@ -92,7 +92,7 @@ async fn with_node_key(client: &SharedGet<'_>, name: Option<&Url>) -> Option<Fet
 }
 
 /// What the store gives to the anonymous `fetch`.
-async fn public_grant(client: &SharedGet<'_>, fetch: &Fetch) -> Option<Arc<Grant>> {
+async fn public_grant(client: &CacheableGet<'_>, fetch: &Fetch) -> Option<Arc<Grant>> {
     let (grants, key) = (&client.shared.s3_grants, Grants::key_of_public(&fetch.url));
     let _turn = timeout(client.shared.timeouts.response, grants.asking.enter(key)).await;
     if let Some(grant) = grants.granted.get(&key) {
@@ -112,7 +112,11 @@ async fn public_grant(client: &SharedGet<'_>, fetch: &Fetch) -> Option<Arc<Grant
 
 /// The request for the object's web URL if this host has `version` under that, and else `fetch`. A pin may name an object
 /// so, and releases up to 0.5.0 have cached it so.
-pub(super) async fn or_on_web(client: &SharedGet<'_>, fetch: Fetch, version: VersionId) -> Fetch {
+pub(super) async fn or_on_web(
+    client: &CacheableGet<'_>,
+    fetch: Fetch,
+    version: VersionId,
+) -> Fetch {
     if *fetch.location() == fetch.url {
         return fetch;
     }

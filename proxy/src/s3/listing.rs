@@ -23,12 +23,12 @@ const MAX_PAGE_BYTES: usize = 2 * 1024 * 1024;
 const ROOT: u32 = 0;
 
 /// A request for a page of all files in a folder.
-pub(crate) struct Listing {
+pub(crate) struct ListingRequest {
     folder: Fetch,
     cursor: Option<String>,
 }
 
-impl Listing {
+impl ListingRequest {
     pub(crate) fn of(store: &StoreHost, origin: &Origin, request: &Request<Body>) -> Option<Self> {
         let query = request
             .uri()

@@ -28,11 +28,11 @@ use tracing::debug;
 
 use self::authorize::Verdict;
 pub(crate) use self::grants::Grants;
-pub(crate) use self::listing::Listing;
-use self::request::RequestedBytes;
+pub(crate) use self::listing::ListingRequest;
+use self::request::GetParameters;
 pub(crate) use self::request::{Object, StoreHost, is_signed};
 pub(crate) use self::sequential_readers::Readers;
-use self::stale_if_error::StaleRequest;
+use self::stale_if_error::OutageRequest;
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::origin::Origin;
@@ -52,9 +52,9 @@ pub(crate) async fn serve(
     request: Request<Body>,
 ) -> Response<Body> {
     let url = object.url(None).filter(|_| request.method() == Method::GET);
-    let is_latest = RequestedBytes::of(&request).is_ok_and(|read| read.version.is_none());
+    let is_latest = GetParameters::of(&request).is_ok_and(|read| read.version.is_none());
     let is_anonymous = !request.headers().contains_key(AUTHORIZATION);
-    let stale = StaleRequest::of(shared, origin, object, &request);
+    let stale = OutageRequest::of(shared, origin, object, &request);
     let answering = Box::pin(share_or_relay(shared, origin, object, request));
     let answer = match &stale {
         Some(stale) => match Box::pin(stale.unless_down(answering)).await {
@@ -92,9 +92,9 @@ async fn share_or_relay(
     request: Request<Body>,
 ) -> Response<Body> {
     let account = request.extensions().get::<Account>().cloned();
-    let why = match RequestedBytes::of(&request) {
+    let why = match GetParameters::of(&request) {
         Ok(read) => {
-            let client = SharedGet {
+            let client = CacheableGet {
                 shared,
                 origin,
                 request: as_sent(&request),
@@ -118,14 +118,14 @@ fn as_sent(request: &Request<Body>) -> Request<()> {
 }
 
 /// A GET that can be shared.
-struct SharedGet<'a> {
+struct CacheableGet<'a> {
     shared: &'a Arc<ProxyContext>,
     origin: &'a Origin,
     request: Request<()>,
-    read: RequestedBytes,
+    read: GetParameters,
 }
 
-impl SharedGet<'_> {
+impl CacheableGet<'_> {
     async fn serve(self, object: &Object, account: Account) -> Result<Response<Body>, Bypass> {
         let (shared, origin) = (self.shared, self.origin);
         let (fetch, public) = Box::pin(fetch::choose(&self, object)).await?;

@@ -122,14 +122,14 @@ impl Object {
 
 /// What a GET of an object asks for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct RequestedBytes {
+pub(super) struct GetParameters {
     pub(super) wanted: RequestedRange,
     pub(super) version: Option<String>,
     /// Whether it has a condition besides `If-Match`.
     pub(super) has_condition: bool,
 }
 
-impl RequestedBytes {
+impl GetParameters {
     pub(super) fn of(request: &Request<Body>) -> Result<Self, Bypass> {
         if request.method() == Method::HEAD {
             return Err(Bypass::NoContent);
@@ -313,7 +313,7 @@ mod tests {
             let request = Request::builder().method(method).header(header, "1");
             let request = request.uri(format!("/b/k?{query}")).body(body::empty());
             assert_eq!(
-                RequestedBytes::of(&request.unwrap()).err(),
+                GetParameters::of(&request.unwrap()).err(),
                 expected,
                 "{query}"
             );

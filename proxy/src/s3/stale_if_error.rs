@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::upstream::{body, url_of};
-use dfnode_http::{Body, OutageTimeout, classify, copy};
+use dfnode_http::{Body, FallbackTimeout, classify, copy};
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_source::normalize;
 use hyper::header::{ETAG, HeaderMap, IF_MATCH, LAST_MODIFIED, WARNING};
@@ -15,7 +15,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use tokio::select;
 use tracing::warn;
 
-use super::request::{self, Object, RequestedBytes};
+use super::request::{self, GetParameters, Object};
 use super::{as_sent, fetch};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
@@ -28,7 +28,7 @@ use crate::serve::range::RequestedRange;
 use crate::serve::relay;
 
 /// A GET or HEAD that the cluster could answer.
-pub(super) struct StaleRequest<'a> {
+pub(super) struct OutageRequest<'a> {
     shared: &'a Arc<ProxyContext>,
     origin: &'a Origin,
     request: Request<()>,
@@ -36,14 +36,14 @@ pub(super) struct StaleRequest<'a> {
     fetch: Fetch,
 }
 
-impl<'a> StaleRequest<'a> {
+impl<'a> OutageRequest<'a> {
     pub(super) fn of(
         shared: &'a Arc<ProxyContext>,
         origin: &'a Origin,
         object: &Object,
         request: &Request<Body>,
     ) -> Option<Self> {
-        let read = RequestedBytes::of_get_or_head(request).ok()?;
+        let read = GetParameters::of_get_or_head(request).ok()?;
         let (request, version) = (as_sent(request), read.version.as_deref());
         let name = normalize(&object.url(version)?).ok()?;
         let mut fetch = fetch::anonymous(name, url_of(origin, &request)?, version);
@@ -66,7 +66,7 @@ impl<'a> StaleRequest<'a> {
         let (connections, path) = (&self.shared.client.connections, self.request.uri().path());
         let after_silence = async {
             connections
-                .outage_reason(self.origin, path, OutageTimeout::PATIENT)
+                .outage_reason(self.origin, path, FallbackTimeout::PATIENT)
                 .await;
             Box::pin(self.respond()).await
         };

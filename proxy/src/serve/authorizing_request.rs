@@ -22,14 +22,14 @@ use crate::origin::Origin;
 const WORTH_SETTLING_BYTES: u64 = 1024 * 1024;
 
 /// The outcome of the request.
-pub(super) struct FirstRequest {
+pub(super) struct AuthorizationOutcome {
     pub(super) asked: Instant,
     pub(super) answer: Result<Response<Body>, UpstreamError>,
     /// The lease, if the node may read the body of `answer`.
     pub(super) claim: Option<Claim>,
 }
 
-impl FirstRequest {
+impl AuthorizationOutcome {
     /// Asks with the client's headers. `get` is the download that will follow.
     pub(super) async fn send(
         shared: &ProxyContext,

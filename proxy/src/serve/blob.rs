@@ -19,7 +19,7 @@ use dfnode_content::registry::authorize::{self, AuthorizationResult};
 use dfnode_content::registry::probe::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
 use dfnode_content::upstream::{body, head, set, url_of};
-use dfnode_http::{Body, OutageTimeout};
+use dfnode_http::{Body, FallbackTimeout};
 use dfnode_node::get::{Claim, Fetch, GetRequest, SourcePolicy};
 use dfnode_tracker::{Layout, MIN_BLOCK_BYTES, TaskId};
 use hyper::header::{
@@ -200,7 +200,7 @@ impl Blob {
     pub(crate) async fn respond(&self, wanted: RequestedRange) -> Result<Response<Body>, Bypass> {
         let (shared, digest, length) = (&self.shared, &self.digest, self.length);
         // A client that has already waited must not wait for the head as long again, because it may give up.
-        let patience = if self.delay < OutageTimeout::LATE {
+        let patience = if self.delay < FallbackTimeout::LATE {
             Duration::MAX
         } else {
             LATE_HEAD_DELAY

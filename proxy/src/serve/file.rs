@@ -17,7 +17,7 @@ use dfnode_content::registry::authorize::holds_for_any_range;
 use dfnode_content::registry::probe;
 use dfnode_content::upstream::credential::{for_source, is_plain};
 use dfnode_content::upstream::{UpstreamError, head, url_of};
-use dfnode_http::{Body, OutageTimeout, ResponseClass, classify, copy};
+use dfnode_http::{Body, FallbackTimeout, ResponseClass, classify, copy};
 use dfnode_node::get::{ByteStream, Fetch, GetRequest, NO_VALIDATOR, SourcePolicy};
 use dfnode_node::source::{held, is_credentialed, named_version, validated_version, varies};
 use dfnode_source::{is_for_one_user, is_from_own_url};
@@ -36,7 +36,7 @@ use crate::bypass::{Bypass, check_for_content};
 use crate::context::ProxyContext;
 use crate::error_response;
 use crate::origin::Origin;
-use crate::serve::authorizing_request::FirstRequest;
+use crate::serve::authorizing_request::AuthorizationOutcome;
 use crate::serve::download::{ResourceMetadata, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
@@ -106,7 +106,7 @@ pub(crate) async fn serve_or_redirect(
     }
     let wanted = wanted.without_suffix(None).ok_or(Bypass::Range)?;
     let is_private = has_login(&get.url, request.headers());
-    let FirstRequest {
+    let AuthorizationOutcome {
         asked,
         answer,
         claim,
@@ -200,11 +200,11 @@ async fn ask_or_serve_stale(
     get: &GetRequest,
     wanted: RequestedRange,
     is_private: bool,
-) -> ControlFlow<Response<Body>, FirstRequest> {
+) -> ControlFlow<Response<Body>, AuthorizationOutcome> {
     let standing_in = after_silence(shared, origin, request, get, wanted);
     let first = select! {
         biased;
-        first = FirstRequest::send(shared, origin, request, get) => first,
+        first = AuthorizationOutcome::send(shared, origin, request, get) => first,
         Some(response) = standing_in, if !is_private => return ControlFlow::Break(response),
     };
     let answer = first.answer.as_ref();
@@ -231,7 +231,7 @@ async fn after_silence(
 ) -> Option<Response<Body>> {
     let (connections, path) = (&shared.client.connections, request.uri().path());
     connections
-        .outage_reason(origin, path, OutageTimeout::PATIENT)
+        .outage_reason(origin, path, FallbackTimeout::PATIENT)
         .await;
     let silence = UpstreamError::Silent(origin.authority.to_string());
     Box::pin(without_source(

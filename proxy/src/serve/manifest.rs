@@ -10,7 +10,7 @@ use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::manifest::{self, ManifestError};
 use dfnode_content::registry::timeouts::has_deadline;
 use dfnode_content::upstream::body;
-use dfnode_http::{Body, OutageTimeout, copy};
+use dfnode_http::{Body, FallbackTimeout, copy};
 use futures::FutureExt as _;
 use hyper::header::RANGE;
 use hyper::{Request, Response};
@@ -46,7 +46,7 @@ pub(crate) async fn serve(
     // The node needs two answers of a slow registry, for a client that may only have the time for one. A tag must be
     // resolved first, because its digest may be blocked.
     let relaying = async {
-        sleep(2 * OutageTimeout::LATE).await;
+        sleep(2 * FallbackTimeout::LATE).await;
         let answer = shared.client.send(origin, copy(request), None).await;
         answer.ok().filter(|answer| answer.status().is_success())
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_content::catalogue::Catalogue;
-use dfnode_content::registry::stale_if_error::{self, HasAlternative, Responder};
+use dfnode_content::registry::stale_if_error::{self, AnsweredBy, HasAlternative};
 use dfnode_content::registry::{ContentPath, outage_notes, probe};
 use dfnode_content::upstream::redirect::FinalResponse;
 use dfnode_http::{Body, copy};
@@ -43,8 +43,8 @@ pub(crate) async fn serve(
     let deadline = insists.then(probe::busy_deadline);
     let asking = probe::ask(&shared.registries, origin, request, deadline, send);
     let answered = match Box::pin(asking).await {
-        Responder::Registry(answered) => (*answered).map(|last| last.answer),
-        Responder::Notes(content) => return stale_if_error::head_of(&content),
+        AnsweredBy::Registry(answered) => (*answered).map(|last| last.answer),
+        AnsweredBy::Notes(content) => return stale_if_error::head_of(&content),
     };
     if let Some((path, answer)) = manifest.zip(answered.as_ref().ok())
         && let Some(content) = probe::granted(answer, path)

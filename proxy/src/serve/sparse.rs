@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use dfnode_content::upstream::redirect::{self, FinalResponse};
 use dfnode_content::upstream::set;
-use dfnode_http::{Body, OutageTimeout, copy};
+use dfnode_http::{Body, FallbackTimeout, copy};
 use dfnode_node::get::Fetch;
 use dfnode_node::internal_api::AskedRange;
 use dfnode_node::source::{Held, held};
@@ -70,7 +70,7 @@ pub(crate) async fn read(
     let got = select! {
         got = redirect::send(&shared.client, origin, request) => got.ok()?,
         // The shared way can do without the upstream.
-        _ = connections.outage_reason(origin, &path, OutageTimeout::PATIENT) => return None,
+        _ = connections.outage_reason(origin, &path, FallbackTimeout::PATIENT) => return None,
     };
     let total = Some(length);
     (held(got.answer.status(), got.answer.headers()) == Held::Part { first, last, total })

@@ -5,7 +5,7 @@ use dfnode_simulations::run_busy;
 
 /// Every download is of a different file, and has one host.
 #[derive(clap::Args)]
-pub(crate) struct EventsArgs {
+pub(crate) struct GossipCostArgs {
     /// Number of hosts.
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u16).range(2..))]
     nodes: u16,
@@ -20,7 +20,7 @@ pub(crate) struct EventsArgs {
     seed: u64,
 }
 
-impl EventsArgs {
+impl GossipCostArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let (per_second, seconds) = (self.per_second.into(), self.seconds.into());
         let report = run_busy(self.nodes.into(), per_second, seconds, self.seed);

@@ -8,7 +8,7 @@ use dfnode_simulations::{
 };
 
 use super::progress::Line;
-use super::shared_options::Setting;
+use super::shared_options::ScenarioOptions;
 use super::table;
 
 /// Every host wants one file from one source at the same time.
@@ -17,12 +17,12 @@ use super::table;
     clippy::struct_excessive_bools,
     reason = "each is a flag of the command line"
 )]
-pub(crate) struct FlashCrowd {
+pub(crate) struct FlashCrowdArgs {
     /// Number of hosts.
     #[arg(long, default_value_t = 200)]
     nodes: usize,
     #[command(flatten)]
-    setting: Setting,
+    setting: ScenarioOptions,
     /// Starts are spread over this time.
     #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
     spread: Duration,
@@ -97,7 +97,7 @@ pub(crate) struct FlashCrowd {
     json: bool,
 }
 
-impl FlashCrowd {
+impl FlashCrowdArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let scenario = self.scenario();
         let report = {

@@ -8,16 +8,16 @@ use serde::Serialize;
 
 use super::progress::Line;
 use super::seeds;
-use super::shared_options::Setting;
+use super::shared_options::ScenarioOptions;
 
 /// Measure how time, source load and control traffic scale with the size of a flash crowd.
 #[derive(clap::Args)]
-pub(crate) struct Growth {
+pub(crate) struct GrowthArgs {
     /// Number of hosts in each crowd.
     #[arg(long, value_delimiter = ',', default_value = "10,30,100,300,1000")]
     nodes: Vec<usize>,
     #[command(flatten)]
-    setting: Setting,
+    setting: ScenarioOptions,
     /// Inclusive range of seeds, such as 1..3. Every size runs once per seed.
     #[arg(long, default_value = "1..3", value_parser = seeds::parse)]
     seeds: Range<u64>,
@@ -43,7 +43,7 @@ struct Row<'a> {
     report: &'a Report,
 }
 
-impl Growth {
+impl GrowthArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let crowds = self.crowds();
         if self.json {

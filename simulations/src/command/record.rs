@@ -4,7 +4,7 @@ use dfnode_simulations::run_record;
 
 /// Measure how fast a change of the cluster's record reaches all hosts, and what the record costs at rest.
 #[derive(clap::Args)]
-pub(crate) struct RecordArgs {
+pub(crate) struct ClusterRecordArgs {
     /// Number of hosts.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u16).range(4..))]
     nodes: u16,
@@ -16,7 +16,7 @@ pub(crate) struct RecordArgs {
     seed: u64,
 }
 
-impl RecordArgs {
+impl ClusterRecordArgs {
     pub(crate) fn run(&self) {
         println!("{}", run_record(self.nodes.into(), self.entries, self.seed));
     }

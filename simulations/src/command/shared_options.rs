@@ -14,7 +14,7 @@ const UNLIMITED_MBIT: u64 = 1_000_000;
 const USUALLY_KNOWN: usize = 64;
 
 #[derive(clap::Args)]
-pub(super) struct Setting {
+pub(super) struct ScenarioOptions {
     /// Size of the file, such as 200MB or 1GiB.
     #[arg(long, default_value = "200MB", value_parser = size::parse)]
     file: u64,
@@ -61,7 +61,7 @@ pub(super) struct Setting {
     slots: Option<usize>,
 }
 
-impl Setting {
+impl ScenarioOptions {
     /// Builds a fault-free scenario in which all hosts start at once.
     pub(super) fn crowd(&self, nodes: usize, seed: u64) -> Scenario {
         let detection = Duration::from_secs(10);

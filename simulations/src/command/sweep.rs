@@ -11,7 +11,7 @@ use super::{seeds, table};
 
 /// Run one scenario of the catalogue.
 #[derive(clap::Args)]
-pub(crate) struct Run {
+pub(crate) struct RunCaseArgs {
     /// The scenario's name. Omit it to list all scenarios.
     name: Option<String>,
     /// Equal seeds give equal runs.
@@ -28,7 +28,7 @@ pub(crate) struct Run {
     log: bool,
 }
 
-impl Run {
+impl RunCaseArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let Some(name) = self.name else {
             for case in catalogue() {
@@ -59,7 +59,7 @@ impl Run {
 
 /// Run the catalogue over many seeds.
 #[derive(clap::Args)]
-pub(crate) struct Sweep {
+pub(crate) struct SweepArgs {
     /// The seeds, such as 1..20 (both included).
     #[arg(long, default_value = "1..20", value_parser = seeds::parse)]
     seeds: Range<u64>,
@@ -83,7 +83,7 @@ struct Line {
     problems: Vec<String>,
 }
 
-impl Sweep {
+impl SweepArgs {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let cases: Vec<Case> = catalogue()
             .into_iter()

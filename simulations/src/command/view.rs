@@ -4,7 +4,7 @@ use dfnode_simulations::run_view;
 
 /// Measure what the overview of the whole cluster costs the node that asks for it.
 #[derive(clap::Args)]
-pub(crate) struct ViewArgs {
+pub(crate) struct OverviewArgs {
     /// Number of hosts.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(1..))]
     nodes: u16,
@@ -19,7 +19,7 @@ pub(crate) struct ViewArgs {
     seed: u64,
 }
 
-impl ViewArgs {
+impl OverviewArgs {
     pub(crate) fn run(&self) {
         let [nodes, stopped, too_old] = [self.nodes, self.stopped, self.too_old].map(usize::from);
         println!("{}", run_view(nodes, stopped, too_old, self.seed));

@@ -14,7 +14,7 @@ const FILE_BYTES: (u64, u64) = (16 << 20, 48 << 20);
 
 /// The results of [`run_busy`]. Rates are the bytes that an average member receives in a second, with headers and seals.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BusyReport {
+pub struct GossipCostReport {
     /// The rate of gossip at rest.
     pub resting_rate: u64,
     /// What the events add to it, over the whole run.
@@ -28,7 +28,7 @@ pub struct BusyReport {
 }
 
 /// Lets `nodes` hosts start `per_second` downloads of different large files, for an even number of `seconds`.
-pub fn run_busy(nodes: usize, per_second: u64, seconds: u64, seed: u64) -> BusyReport {
+pub fn run_busy(nodes: usize, per_second: u64, seconds: u64, seed: u64) -> GossipCostReport {
     let mut cluster = Cluster::new(DayParams {
         nodes,
         seed,
@@ -41,7 +41,7 @@ pub fn run_busy(nodes: usize, per_second: u64, seconds: u64, seed: u64) -> BusyR
     cluster.plan_single_downloads(half * 2, per_second * seconds, FILE_BYTES);
     let [early, late] =
         [half; 2].map(|time| cluster.gossip_rate(time).saturating_sub(resting_rate));
-    BusyReport {
+    GossipCostReport {
         resting_rate,
         event_rate: early.midpoint(late),
         later_rate: late,

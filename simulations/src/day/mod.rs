@@ -30,10 +30,10 @@ use bytes::Bytes;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Rng, TaskId, VersionId};
 
-pub use self::gossip_cost::{BusyReport, run_busy};
+pub use self::gossip_cost::{GossipCostReport, run_busy};
 use self::host::{Host, Process};
 pub use self::plan::{DayParams, DayProgress, DayReport, Snapshot};
-use self::tasks::{Counters, PlannedTask};
+use self::tasks::{DayTotals, PlannedTask};
 use crate::event_queue::EventQueue;
 use crate::world::micros;
 
@@ -143,7 +143,7 @@ struct Cluster {
     by_id: BTreeMap<TaskId, usize>,
     transfers: BTreeMap<Transfer, u64>,
     next_number: u64,
-    counters: Counters,
+    counters: DayTotals,
     trace: blake3::Hasher,
 }
 
@@ -202,7 +202,7 @@ impl Cluster {
             by_id: BTreeMap::new(),
             transfers: BTreeMap::new(),
             next_number: 0,
-            counters: Counters::default(),
+            counters: DayTotals::default(),
             trace: blake3::Hasher::new(),
             day,
         }

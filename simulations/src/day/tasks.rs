@@ -65,7 +65,7 @@ impl PlannedTask {
 
 /// Counters for the report.
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(super) struct DayTotals {
     pub(super) events: u64,
     pub(super) wishes: u64,
     pub(super) got: u64,

@@ -7,7 +7,7 @@ use plotters::style::ShapeStyle;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::canvas::{self, Canvas, Drawn, SIZE};
-use super::chart::{self, FAINT, Frame, INK};
+use super::chart::{self, ChartLabels, FAINT, INK};
 use super::{CrowdRun, PlotError, labels, shades};
 use crate::report::Sample;
 
@@ -30,7 +30,7 @@ pub(super) fn draw(crowd: &CrowdRun, dir: &Path) -> Result<(), PlotError> {
         labels::count(scenario.nodes),
         scenario.seed
     );
-    let frame = Frame {
+    let frame = ChartLabels {
         title: "How the blocks spread",
         below_title: &below,
         x: "time since the first start, s",

@@ -31,7 +31,7 @@ pub(super) const RIGHT: u32 = 70;
 pub(super) type Plane<'a, 'b, X, Y> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<X, Y>>;
 
 /// A chart's titles and labels.
-pub(super) struct Frame<'a> {
+pub(super) struct ChartLabels<'a> {
     pub(super) title: &'a str,
     pub(super) below_title: &'a str,
     pub(super) x: &'a str,
@@ -68,7 +68,7 @@ pub(super) const fn anchor_bottom_left() -> Pos {
     }
 }
 
-impl Frame<'_> {
+impl ChartLabels<'_> {
     /// Draws the frame and returns the plotting area.
     pub(super) fn draw<'a, 'b, X, Y>(
         &self,

@@ -5,7 +5,7 @@ use std::path::Path;
 use plotters::element::Text;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
-use super::chart::{self, BLUE, FAINT, Frame, INK, RIGHT};
+use super::chart::{self, BLUE, ChartLabels, FAINT, INK, RIGHT};
 use super::{CrowdRun, PlotError, canvas, labels};
 
 const NAME: &str = "finish";
@@ -25,7 +25,7 @@ pub(super) fn draw(crowd: &CrowdRun, dir: &Path) -> Result<(), PlotError> {
         labels::count(scenario.nodes),
         scenario.seed
     );
-    let frame = Frame {
+    let frame = ChartLabels {
         title: "When the hosts have the whole file",
         below_title: &below,
         x: &format!(

@@ -8,7 +8,7 @@ use plotters::coord::combinators::{BindKeyPoints as _, IntoLogRange as _};
 use plotters::element::Text;
 use plotters::style::RGBColor;
 
-use super::chart::{self, BLUE, FAINT, Frame, ORANGE, RIGHT};
+use super::chart::{self, BLUE, ChartLabels, FAINT, ORANGE, RIGHT};
 use super::{CrowdRun, PlotError, canvas, labels};
 
 /// One metric across many runs.
@@ -78,7 +78,7 @@ impl Picture<'_> {
         // Pad the logarithmic axis at both ends.
         let (from, to) = (float(*first) / 1.25, float(*last) * 1.25);
         let ticks = sizes.iter().copied().map(float).collect();
-        let frame = Frame {
+        let frame = ChartLabels {
             title: self.title,
             below_title: &labels::setting(&crowd.scenario),
             x: "hosts that want the file at once",

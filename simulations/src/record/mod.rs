@@ -16,7 +16,7 @@ const SHORT_PARTITION: Duration = Duration::from_secs(2);
 
 /// What a run has measured. A time is `None` if some host lacked a change for a minute.
 #[derive(Debug, Clone, PartialEq)]
-pub struct RecordReport {
+pub struct PropagationReport {
     /// The bytes that a host sends each second at rest, for gossip and for the record.
     pub at_rest: [f64; 2],
     /// The time until all hosts have a change.
@@ -30,7 +30,7 @@ pub struct RecordReport {
 }
 
 /// Runs `hosts` nodes whose record has `entries` entries.
-pub fn run_record(hosts: usize, entries: usize, seed: u64) -> RecordReport {
+pub fn run_record(hosts: usize, entries: usize, seed: u64) -> PropagationReport {
     let mut world = World::new(hosts, entries, seed);
     world.run(SETTLING);
     let at_rest = world
@@ -56,7 +56,7 @@ pub fn run_record(hosts: usize, entries: usize, seed: u64) -> RecordReport {
         LONG_PARTITION,
         ["block/left", "block/right"],
     );
-    RecordReport {
+    PropagationReport {
         at_rest,
         change,
         change_bytes,
@@ -65,7 +65,7 @@ pub fn run_record(hosts: usize, entries: usize, seed: u64) -> RecordReport {
     }
 }
 
-impl fmt::Display for RecordReport {
+impl fmt::Display for PropagationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = |time: Option<Duration>| {
             time.map_or_else(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_gossip::{Config, Gossip, Labels, Member, Now, Output, PeerId};
 use dfnode_record::{
-    Entry, PullReply, PullRequest, Record, RecordHash, SecretKey, Signer as _, Spreader,
+    Entry, HashHint, PullReply, PullRequest, Record, SecretKey, Signer as _, Spreader,
     UnsignedEntry,
 };
 
@@ -42,7 +42,7 @@ enum Event {
     Roster,
     Datagram(usize, Bytes),
     Sync(usize),
-    Hint(usize, RecordHash),
+    Hint(usize, HashHint),
     Pull(usize, PullRequest),
     Page(usize, Option<PullReply>),
 }

@@ -68,12 +68,12 @@ impl File {
 }
 
 /// One host's progress with one work.
-pub(super) struct Caller {
+pub(super) struct CallerProgress {
     unasked: Range<usize>,
     missing: usize,
 }
 
-impl Caller {
+impl CallerProgress {
     pub(super) fn all(plan: &RolloutParams) -> Vec<Self> {
         let mut end = 0;
         let counts = plan.works.iter().map(|work| work.lengths.len());

@@ -30,12 +30,12 @@ use std::time::Duration;
 use dfnode_gossip::{Labels, Member, Now, PeerId};
 use dfnode_tracker::{Config, LocalTracker, MemberChange, Rng, TaskId, best_coordinators};
 
-use self::callers::{Caller, File};
+use self::callers::{CallerProgress, File};
 use self::host_checks::Check;
 use self::link_queues::{Port, SlowPeriod};
 use self::mesh::{Dial, Link};
 use self::network::Frame;
-use self::plan::WorkReport;
+use self::plan::WorkloadReport;
 pub use self::plan::{
     AbortReason, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload,
 };
@@ -82,7 +82,7 @@ struct Host {
     dials: BTreeMap<usize, Dial>,
     /// When each running upload began.
     uploads: BTreeMap<UploadKey, u64>,
-    callers: Vec<Caller>,
+    callers: Vec<CallerProgress>,
     /// The files that its callers wait for.
     wanted: BTreeSet<usize>,
     /// The files for which it acts without a coordinator.
@@ -188,7 +188,7 @@ impl<'a> World<'a> {
                 links: BTreeMap::new(),
                 dials: BTreeMap::new(),
                 uploads: BTreeMap::new(),
-                callers: Caller::all(plan),
+                callers: CallerProgress::all(plan),
                 wanted: BTreeSet::new(),
                 alone: BTreeSet::new(),
             }
@@ -212,7 +212,7 @@ impl<'a> World<'a> {
             checks: BTreeSet::new(),
             awaited: BTreeSet::new(),
             report: RolloutReport {
-                works: vec![WorkReport::default(); plan.works.len()],
+                works: vec![WorkloadReport::default(); plan.works.len()],
                 links: vec![0; plan.hosts],
                 received: vec![0; plan.hosts],
                 into_zones: vec![0; plan.sites.map_or(0, |it| it.count)],

@@ -258,7 +258,7 @@ pub struct RolloutReport {
     pub into_zones: Vec<u64>,
     /// Why the run ended early, if it did.
     pub abort: Option<AbortReason>,
-    pub(crate) works: Vec<WorkReport>,
+    pub(crate) works: Vec<WorkloadReport>,
 }
 
 impl RolloutReport {
@@ -274,14 +274,14 @@ impl RolloutReport {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct WorkReport {
+pub(crate) struct WorkloadReport {
     /// When each host had all files, earliest first.
     pub(crate) ends: Vec<Duration>,
     /// The time in µs, the host and the length of each block that was stored.
     pub(super) stored: Vec<(u64, usize, u64)>,
 }
 
-impl WorkReport {
+impl WorkloadReport {
     /// The bytes that each of the hosts had at `time`.
     pub(crate) fn bytes_at(&self, hosts: usize, time: Duration) -> Vec<u64> {
         let mut held = vec![0; hosts];

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_tracker::{BlockIndex, MemberChange, SourceFailure};
 
 use super::transfers::Transfer;
-use super::{Event, Payload, World, micros};
+use super::{Event, FlowPurpose, World, micros};
 use crate::bandwidth_sharing::FlowId;
 use crate::scenario::{Fault, FaultTrigger};
 
@@ -113,17 +113,16 @@ impl World {
             self.count_losses(node);
         }
         self.may_be_over = true;
-        let flows: Vec<FlowId> = self
-            .payload
-            .iter()
-            .filter(|(_, payload)| match payload {
-                Payload::Block(Transfer { from, to, .. }) => *from == node || *to == node,
-                Payload::Source { node: own, .. } | Payload::Payment { node: own, .. } => {
-                    *own == node
-                }
-            })
-            .map(|(flow, _)| *flow)
-            .collect();
+        let flows: Vec<FlowId> =
+            self.payload
+                .iter()
+                .filter(|(_, payload)| match payload {
+                    FlowPurpose::Block(Transfer { from, to, .. }) => *from == node || *to == node,
+                    FlowPurpose::Source { node: own, .. }
+                    | FlowPurpose::Payment { node: own, .. } => *own == node,
+                })
+                .map(|(flow, _)| *flow)
+                .collect();
         for flow in flows {
             self.stop_flow(flow);
         }
@@ -173,8 +172,8 @@ impl World {
             .payload
             .iter()
             .filter_map(|(flow, payload)| match payload {
-                Payload::Source { node, lease } => Some((*flow, *node, *lease)),
-                Payload::Block(_) | Payload::Payment { .. } => None,
+                FlowPurpose::Source { node, lease } => Some((*flow, *node, *lease)),
+                FlowPurpose::Block(_) | FlowPurpose::Payment { .. } => None,
             })
             .collect();
         for (flow, node, lease) in reads {

@@ -21,7 +21,7 @@ const SOURCE_HANDSHAKES: u32 = 1;
 
 /// A TCP connection, in the direction of its blocks.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
+pub(super) struct TcpLane {
     /// The congestion window in bytes, or 0 before the handshakes.
     window: u64,
     /// When the last bytes left.
@@ -30,7 +30,7 @@ pub(super) struct Lane {
     queue: VecDeque<Transfer>,
 }
 
-impl Lane {
+impl TcpLane {
     /// How long the sender of `bytes` waits for acknowledgements. `full` is the window that fills the link.
     fn stall(&mut self, now: u64, bytes: u64, round_trip: Duration, full: u64) -> Duration {
         let halvings = (now - self.idle_since) / micros(LEAST_TIMEOUT + round_trip);
@@ -81,7 +81,7 @@ impl World {
 
     /// Drops a cancelled block that still waits. One that has begun is sent in full, because it is in the socket.
     pub(super) fn dequeue(&mut self, from: usize, to: usize, block: BlockIndex) {
-        if let Some(Lane { queue, .. }) = self.lanes.get_mut(&(from, to))
+        if let Some(TcpLane { queue, .. }) = self.lanes.get_mut(&(from, to))
             && let Some(behind) = queue.iter().skip(1).position(|one| one.block == block)
         {
             queue.remove(behind + 1);
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_window_grows_with_use_and_shrinks_when_idle() {
-        let mut lane = Lane::default();
+        let mut lane = TcpLane::default();
         let stalls = [0, 0, 0, 250_000, 5_000_000]
             .map(|now| lane.stall(now, 256 << 10, ROUND_TRIP, 500_000).as_millis());
         assert_eq!(stalls, [142, 21, 0, 21, 142]);

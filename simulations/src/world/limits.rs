@@ -3,7 +3,7 @@
 //! An upload limit is a slower uplink. The payments for requested blocks share the download limit with source reads.
 
 use super::transfers::Transfer;
-use super::{Payload, World};
+use super::{FlowPurpose, World};
 
 /// The payments that a host makes in a second at its full limit.
 const PAYMENTS_PER_SEC: u64 = 5;
@@ -40,7 +40,7 @@ impl World {
         let bytes = unpaid.min(rate.get().div_ceil(PAYMENTS_PER_SEC));
         if bytes > 0 {
             self.paying.insert(node, Vec::new());
-            self.start_flow(node, node, bytes, Payload::Payment { node, bytes });
+            self.start_flow(node, node, bytes, FlowPurpose::Payment { node, bytes });
         }
     }
 

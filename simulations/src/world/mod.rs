@@ -23,7 +23,7 @@ use bytes::Bytes as Packet;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Layout, Message, Meta, Rng, TaskId, VersionId};
 
-use self::lanes::Lane;
+use self::lanes::TcpLane;
 pub use self::progress::Progress;
 use self::sampling::Sampler;
 use self::transfers::Transfer;
@@ -108,7 +108,7 @@ enum Event {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Payload {
+enum FlowPurpose {
     Block(Transfer),
     Source { node: usize, lease: u64 },
     Payment { node: usize, bytes: u64 },
@@ -122,9 +122,9 @@ struct World {
     /// Node indices by peer id. A hash map, because every message needs a lookup.
     index: HashMap<PeerId, usize>,
     links: Links,
-    payload: BTreeMap<FlowId, Payload>,
+    payload: BTreeMap<FlowId, FlowPurpose>,
     /// The TCP connections, by sender and receiver. Empty unless the scenario models them.
-    lanes: BTreeMap<(usize, usize), Lane>,
+    lanes: BTreeMap<(usize, usize), TcpLane>,
     /// The nodes whose payment is under way, with the blocks that wait for it.
     paying: BTreeMap<usize, Vec<Transfer>>,
     source_host: usize,
@@ -325,11 +325,11 @@ impl World {
             Event::LinkBroke { node, peer } => self.link_broke(node, peer),
             Event::FirstByte { node, lease } => self.first_byte(node, lease),
             Event::FlowEnds { flow } => match self.links.look(self.now, flow) {
-                bandwidth_sharing::CompletionCheck::Done => self.flow_ends(flow),
-                bandwidth_sharing::CompletionCheck::Later(end) => {
+                bandwidth_sharing::CompletionStatus::Done => self.flow_ends(flow),
+                bandwidth_sharing::CompletionStatus::Later(end) => {
                     self.at(end, Event::FlowEnds { flow });
                 }
-                bandwidth_sharing::CompletionCheck::Stale => {}
+                bandwidth_sharing::CompletionStatus::Stale => {}
             },
             Event::WindowOpen(transfer) => self.start_block(*transfer),
             Event::BlockArrives(transfer) => self.block_arrives(*transfer),

@@ -6,7 +6,7 @@ use dfnode_tracker::MemberChange;
 
 use super::faults::LINK_IDLE;
 use super::transfers::Transfer;
-use super::{Envelope, Event, Payload, World};
+use super::{Envelope, Event, FlowPurpose, World};
 use crate::bandwidth_sharing::FlowId;
 
 impl World {
@@ -22,8 +22,8 @@ impl World {
             .payload
             .iter()
             .filter(|(_, payload)| match payload {
-                Payload::Block(Transfer { from, to, .. }) => !self.reaches(*from, *to),
-                Payload::Source { .. } | Payload::Payment { .. } => false,
+                FlowPurpose::Block(Transfer { from, to, .. }) => !self.reaches(*from, *to),
+                FlowPurpose::Source { .. } | FlowPurpose::Payment { .. } => false,
             })
             .map(|(flow, _)| *flow)
             .collect();

@@ -4,7 +4,7 @@ use dfnode_tracker::{
     BlockIndex, Extent, Lease, Meta, SourceFailure, SourceHead, Validators, VersionId,
 };
 
-use super::{Event, Payload, World, log};
+use super::{Event, FlowPurpose, World, log};
 use crate::node::{ModelBytes, SourceRead};
 
 impl World {
@@ -114,7 +114,7 @@ impl World {
             let length = (read.end > blocks).then_some(self.scenario.file_bytes);
             return self.end_read(index, lease, Ok(length));
         }
-        let payload = Payload::Source { node: index, lease };
+        let payload = FlowPurpose::Source { node: index, lease };
         let flow = self.start_flow(self.source_host, index, self.block_bytes(block), payload);
         if let Some(read) = self.nodes[index].reads.get_mut(&lease) {
             read.flow = Some(flow);

@@ -3,7 +3,7 @@
 use dfnode_gossip::PeerId;
 use dfnode_tracker::{BlockDigest, BlockIndex, PieceReport, Tracker as _, VersionId};
 
-use super::{Event, Payload, World};
+use super::{Event, FlowPurpose, World};
 use crate::bandwidth_sharing::FlowId;
 use crate::node::{ModelBytes, SimNode};
 
@@ -23,7 +23,7 @@ impl World {
         from: usize,
         to: usize,
         bytes: u64,
-        payload: Payload,
+        payload: FlowPurpose,
     ) -> FlowId {
         let mut changed = Vec::new();
         let flow = self.links.start(self.now, from, to, bytes, &mut changed);
@@ -39,7 +39,7 @@ impl World {
         if let Some(payload) = payload {
             self.note_crossing(payload, carried);
         }
-        if let Some(Payload::Block(Transfer {
+        if let Some(FlowPurpose::Block(Transfer {
             from, to, block, ..
         })) = payload
         {
@@ -132,7 +132,7 @@ impl World {
         if !self.nodes[from].alive || !self.nodes[to].alive || !self.reaches(from, to) {
             return self.lane_moves_on(from, to);
         }
-        let flow = self.start_flow(from, to, self.on_wire(block), Payload::Block(transfer));
+        let flow = self.start_flow(from, to, self.on_wire(block), FlowPurpose::Block(transfer));
         let (sender, receiver) = (self.nodes[from].member.peer, self.nodes[to].member.peer);
         self.nodes[from].sending.insert((receiver, block), flow);
         self.nodes[to].receiving.insert(flow, (sender, block));
@@ -144,17 +144,17 @@ impl World {
         };
         self.stop_flow(flow);
         match payload {
-            Payload::Block(transfer) if self.scenario.tcp => {
+            FlowPurpose::Block(transfer) if self.scenario.tcp => {
                 let one_way = self.latency(transfer.from, transfer.to);
                 self.later(one_way, Event::BlockArrives(Box::new(transfer)));
                 self.later(one_way * 2, Event::BlockAnswered(Box::new(transfer)));
             }
-            Payload::Block(transfer) => {
+            FlowPurpose::Block(transfer) => {
                 self.block_arrives(transfer);
                 self.block_answered(transfer);
             }
-            Payload::Payment { node, bytes } => self.paid(node, bytes),
-            Payload::Source { node, lease } => {
+            FlowPurpose::Payment { node, bytes } => self.paid(node, bytes),
+            FlowPurpose::Source { node, lease } => {
                 self.lane_moves_on(self.source_host, node);
                 self.source_block(node, lease);
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::transfers::Transfer;
-use super::{Payload, World};
+use super::{FlowPurpose, World};
 use crate::bandwidth_sharing::ZoneIndex;
 
 impl World {
@@ -32,11 +32,11 @@ impl World {
     }
 
     /// Counts the bytes that a transfer carried into a zone, even if it was aborted.
-    pub(super) fn note_crossing(&mut self, payload: Payload, carried: f64) {
+    pub(super) fn note_crossing(&mut self, payload: FlowPurpose, carried: f64) {
         let (from, to) = match payload {
-            Payload::Block(Transfer { from, to, .. }) => (from, to),
-            Payload::Source { node, .. } => (self.source_host, node),
-            Payload::Payment { .. } => return,
+            FlowPurpose::Block(Transfer { from, to, .. }) => (from, to),
+            FlowPurpose::Source { node, .. } => (self.source_host, node),
+            FlowPurpose::Payment { .. } => return,
         };
         let into = self.links.zone_of(to);
         if let Some(into) = into.filter(|_| self.links.zone_of(from) != into) {

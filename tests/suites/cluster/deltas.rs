@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use dfnode_node::get::{Fetch, GetRequest};
-use dfnode_node::internal_api::{Replica, ReplicaName};
+use dfnode_node::internal_api::{ReplicaName, ReplicaRequest};
 use dfnode_tests::files::{retrained, sha256};
 use dfnode_tests::servers::counting::{Origin, Resource, noise};
 
@@ -178,7 +178,7 @@ async fn a_replica_takes_deltas_against_its_base() {
     fetch(&cluster, 0, current(&origin, "/new"), &new).await;
     let mut tasks = cluster.node(0).tasks().await.into_iter();
     let view = tasks.find(|view| view.task != base).unwrap();
-    let replica = Replica {
+    let replica = ReplicaRequest {
         job: None,
         name: ReplicaName::Task(view.task),
         version: view.version.unwrap(),

@@ -19,7 +19,7 @@ use self::budget::Budget;
 pub(crate) use self::budget::MIN_ANNOUNCED_BYTES;
 use crate::file::ids::TaskId;
 use crate::output::Output;
-use crate::protocol::event_bodies::{Length, Progress};
+use crate::protocol::event_bodies::{FileLengthEvent, Progress};
 use crate::rng::Rng;
 
 /// Maximum number of files that a node announces, with up to four events each. That is half of what gossip keeps per origin.
@@ -39,7 +39,7 @@ const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
 /// What a node would tell of a task.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Announcement {
-    pub(crate) length: Length,
+    pub(crate) length: FileLengthEvent,
     /// The quarters that it holds.
     pub(crate) quarters: u8,
     /// The hosts that it knows to share the download, itself included.
@@ -150,7 +150,7 @@ impl Announcements {
         task: TaskId,
         news: Announcement,
     ) {
-        let Length { version, bytes } = news.length;
+        let FileLengthEvent { version, bytes } = news.length;
         let progress = |quarters| Progress { version, quarters }.encode();
         let told = self.files.get(&task);
         let has_told = |kind| told.is_some_and(|file| file.kinds.contains(&kind));

@@ -35,7 +35,7 @@ const OVERLOAD_BYTES: u64 = 32 * 1024;
 /// Why the source is to be read without a lease.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BackToSource {
+pub enum BackToSourceReason {
     /// To find out whether the source is faster.
     Trial {
         /// The bytes per second that the peers deliver.
@@ -50,7 +50,7 @@ pub enum BackToSource {
     },
 }
 
-impl BackToSource {
+impl BackToSourceReason {
     /// Whether nothing excuses a further wait.
     pub(crate) fn is_overdue(self) -> bool {
         matches!(self, Self::Stall { waited, .. } if waited >= MAX_STALL)
@@ -87,11 +87,11 @@ impl BackToSourceBudget {
         &self,
         now: Now,
         multiplier: TimeoutMultiplier,
-        back_to_source: BackToSource,
+        back_to_source: BackToSourceReason,
     ) -> bool {
         match back_to_source {
-            BackToSource::Trial { rate } => bytes_in(self.lateness(), rate) < OVERLOAD_BYTES,
-            BackToSource::Stall { waited, patience } => {
+            BackToSourceReason::Trial { rate } => bytes_in(self.lateness(), rate) < OVERLOAD_BYTES,
+            BackToSourceReason::Stall { waited, patience } => {
                 let is_recent = |at: Now| now - at < multiplier.timeout(RECEIVING_TIME);
                 let waits_its_turn = !multiplier.is_calm() && self.received.is_some_and(is_recent);
                 back_to_source.is_overdue()
@@ -105,7 +105,7 @@ impl BackToSourceBudget {
         &mut self,
         now: Now,
         multiplier: TimeoutMultiplier,
-        back_to_source: BackToSource,
+        back_to_source: BackToSourceReason,
     ) -> bool {
         if !self.may_help(now, multiplier, back_to_source) {
             return false;
@@ -133,8 +133,8 @@ mod tests {
         Now::from_micros(second * 1_000_000)
     }
 
-    const fn stall(seconds: u64) -> BackToSource {
-        BackToSource::Stall {
+    const fn stall(seconds: u64) -> BackToSourceReason {
+        BackToSourceReason::Stall {
             waited: Duration::from_secs(seconds),
             patience: Duration::from_secs(6),
         }
@@ -144,7 +144,11 @@ mod tests {
     fn late_timers_explain_only_a_high_rate() {
         let mut back_to_source = BackToSourceBudget::default();
         let helps = |it: &BackToSourceBudget, rate| {
-            it.may_help(at(0), TimeoutMultiplier::CALM, BackToSource::Trial { rate })
+            it.may_help(
+                at(0),
+                TimeoutMultiplier::CALM,
+                BackToSourceReason::Trial { rate },
+            )
         };
         assert!(helps(&back_to_source, 1_000_000_000));
         for _ in 0..100 {

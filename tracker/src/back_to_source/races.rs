@@ -60,12 +60,12 @@ const MAX_QUEUED_MESSAGES: usize = 512;
 pub struct RaceMessage {
     pub(crate) task: TaskId,
     pub(crate) version: VersionId,
-    pub(crate) step: RaceStep,
+    pub(crate) step: RaceMessageBody,
 }
 
 /// Rates are those of the registrant's other traffic, in bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RaceStep {
+pub(crate) enum RaceMessageBody {
     /// The registrant asks for the turn, or keeps it.
     Ask { rate: u64 },
     /// The coordinator gives it the turn, and says whether the source has been slow to respond.
@@ -90,7 +90,7 @@ pub(crate) fn bytes_in(time: Duration, rate: u64) -> u64 {
 
 /// What the races of all tasks share, because they share the host's link.
 #[derive(Debug, Default)]
-pub(crate) struct Races {
+pub(crate) struct SharedRaceState {
     /// The number of a recent second, and the bytes that arrived in it other than by races.
     seconds: [(u64, u64); RATED_SECONDS + 1],
     /// The most bytes of one such second since the host began to wait.
@@ -111,7 +111,7 @@ pub(crate) struct Races {
     outbox: VecDeque<(PeerId, RaceMessage)>,
 }
 
-impl Races {
+impl SharedRaceState {
     /// Counts a block from a peer, or from a read that is not a race.
     pub(crate) fn note_block(&mut self, now: Now, bytes: u64) {
         let second = now.as_micros() / 1_000_000;
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn a_short_stall_does_not_lower_the_rate() {
         let at = |second: u64| Now::from_micros(second * 1_000_000);
-        let mut races = Races::default();
+        let mut races = SharedRaceState::default();
         races.note_block(at(10), 900);
         races.note_block(at(12), 100);
         assert_eq!([13, 14, 16].map(|it| races.rate(at(it))), [900, 100, 0]);

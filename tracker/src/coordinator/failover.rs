@@ -22,7 +22,7 @@ use super::table::{Role, Table};
 use super::zone_gateways::Zones;
 use crate::context::Context;
 use crate::file::ids::TaskId;
-use crate::peers::failure_detector::PeerStatus;
+use crate::peers::failure_detector::NoAnswerReason;
 use crate::protocol::message::{CoordinatorProbe, CoordinatorState, Message, Outcome, TableCopy};
 
 /// How long to wait for the other ranks before the first grant.
@@ -267,7 +267,7 @@ impl Table {
         let silent = ranks.chain(holders);
         // All are looked at, so that their checks run side by side.
         silent
-            .filter(|peer| cx.status(**peer, self.probed) == PeerStatus::Behind)
+            .filter(|peer| cx.status(**peer, self.probed) == NoAnswerReason::Behind)
             .count()
             > 0
     }

@@ -24,7 +24,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::lease_assignment::{FEW_READERS, PROBE_HEAD_START};
-use super::leases::{Leases, OpenLease, SourceLimits};
+use super::leases::{OpenLease, SourceLimits, SourceReadState};
 use super::registrants::Registrant;
 use super::table::Table;
 use crate::file::block_set::BlockSet;
@@ -153,7 +153,7 @@ impl Table {
     }
 }
 
-impl Leases {
+impl SourceReadState {
     /// The pieces that make up for the source's response time.
     pub(super) fn pieces_worth_a_request(&self) -> u32 {
         let pieces = self.response_time.as_secs() * PIECES_PER_RESPONSE_SECOND;

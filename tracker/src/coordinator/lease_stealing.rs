@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 
-use super::leases::{Leases, OpenLease};
+use super::leases::{OpenLease, SourceReadState};
 use super::registrants::Registrant;
 use super::table::Table;
 use crate::file::ids::BlockIndex;
@@ -104,7 +104,7 @@ impl Table {
     }
 }
 
-impl Leases {
+impl SourceReadState {
     /// Whether the rest of a lease is worth another request.
     pub(super) fn is_worth_splitting(
         &self,

@@ -137,7 +137,7 @@ impl OpenLease {
 
 /// A table's source state.
 #[derive(Debug)]
-pub(super) struct Leases {
+pub(super) struct SourceReadState {
     pub(super) meta: Option<Meta>,
     pub(super) unread: BlockSet,
     pub(super) out: BTreeMap<u64, OpenLease>,
@@ -168,7 +168,7 @@ pub(super) struct Leases {
     pub(super) multiplier: TimeoutMultiplier,
 }
 
-impl Leases {
+impl SourceReadState {
     pub(super) fn new() -> Self {
         Self {
             meta: None,

@@ -8,13 +8,13 @@ use std::ops::Range;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, OpenLease};
+use super::leases::{OpenLease, SourceReadState};
 use super::table::Table;
 use crate::context::Context;
 use crate::file::block_set::BlockSet;
 use crate::protocol::message::Outcome;
 
-impl Leases {
+impl SourceReadState {
     /// Marks `run` as unread, except for blocks that another lease covers.
     pub(super) fn mark_unread(&mut self, run: Range<u32>) {
         let blocks = self.meta.as_ref().and_then(|meta| meta.layout.blocks());
@@ -108,9 +108,9 @@ mod tests {
     const NOW: Now = Now::from_micros(60_000_000);
 
     /// Two overlapping leases, each given as its run and its reader's position.
-    fn two(first: (Range<u32>, u32), second: (Range<u32>, u32)) -> Leases {
+    fn two(first: (Range<u32>, u32), second: (Range<u32>, u32)) -> SourceReadState {
         let meta = Meta::of(&SourceHead::of_file(100_000_000), [1; 32]).expect("a small file");
-        let mut leases = Leases::new();
+        let mut leases = SourceReadState::new();
         leases.adopt_meta(meta.clone());
         for (id, (run, reached)) in [(1, first), (2, second)] {
             let extent = Extent::Blocks {

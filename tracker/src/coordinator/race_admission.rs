@@ -8,7 +8,7 @@ use super::leases::SourceLimits;
 use super::race_history::LostRaces;
 use super::registrants::Registrant;
 use super::table::{Role, Table};
-use crate::back_to_source::races::{RaceMessage, RaceStep, SLOW_RESPONSE};
+use crate::back_to_source::races::{RaceMessage, RaceMessageBody, SLOW_RESPONSE};
 use crate::context::Context;
 
 /// A turn lasts this long after the last request for it. By then a winner's blocks show in the others' rates.
@@ -39,13 +39,13 @@ impl Table {
         let has_turn = self.turns.current.is_some_and(|(peer, _)| peer == from);
         let is_free = has_turn || self.turns.current.is_none();
         match message.step {
-            RaceStep::Ask { rate } if is_free && self.may_race(cx, &from, rate) => {
+            RaceMessageBody::Ask { rate } if is_free && self.may_race(cx, &from, rate) => {
                 self.turns.current = Some((from, now + TURN_TIME));
                 let responds_slowly = self.leases.response_time >= SLOW_RESPONSE;
-                let step = RaceStep::Granted { responds_slowly };
+                let step = RaceMessageBody::Granted { responds_slowly };
                 cx.races.send(from, RaceMessage { step, ..*message });
             }
-            RaceStep::Lost { rate, bytes } if has_turn => {
+            RaceMessageBody::Lost { rate, bytes } if has_turn => {
                 self.turns.current = None;
                 let losses = self.turns.losses.get_or_insert(LostRaces {
                     bytes: 0,
@@ -55,16 +55,16 @@ impl Table {
                 losses.bytes = losses.bytes.saturating_add(bytes);
                 losses.lowest_rate = losses.lowest_rate.min(rate);
             }
-            RaceStep::StartOver if has_turn && self.leases.is_single() => {
+            RaceMessageBody::StartOver if has_turn && self.leases.is_single() => {
                 self.start_over(cx, limits, from);
             }
-            RaceStep::Ask { .. }
-            | RaceStep::Granted { .. }
-            | RaceStep::Lost { .. }
-            | RaceStep::StartOver
-            | RaceStep::ZoneTrial
-            | RaceStep::Verdict(_)
-            | RaceStep::ReadsForZone => {}
+            RaceMessageBody::Ask { .. }
+            | RaceMessageBody::Granted { .. }
+            | RaceMessageBody::Lost { .. }
+            | RaceMessageBody::StartOver
+            | RaceMessageBody::ZoneTrial
+            | RaceMessageBody::Verdict(_)
+            | RaceMessageBody::ReadsForZone => {}
         }
     }
 

@@ -12,7 +12,7 @@
 
 use dfnode_gossip::PeerId;
 
-use super::leases::{Leases, OpenLease, SourceLimits};
+use super::leases::{OpenLease, SourceLimits, SourceReadState};
 use super::registrants::Registrant;
 use super::table::{Role, Table};
 use crate::context::Context;
@@ -93,7 +93,7 @@ impl Table {
     }
 }
 
-impl Leases {
+impl SourceReadState {
     /// Whether another request is worth it: the rest of the lease takes over a second at `limit`.
     fn is_worth_moving(&self, out: &OpenLease, limit: &RateLimit) -> bool {
         let reads = out.ended.is_none() && !out.run.is_empty();

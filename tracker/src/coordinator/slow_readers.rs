@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 
-use super::leases::{Leases, OpenLease};
+use super::leases::{OpenLease, SourceReadState};
 use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
 
@@ -97,7 +97,7 @@ impl OpenLease {
     }
 }
 
-impl Leases {
+impl SourceReadState {
     /// Records the rate of a read that has reported.
     pub(super) fn note_rate(&mut self, now: Now, id: u64) {
         let is_flowing = |out: &&mut OpenLease| out.ended.is_none() && out.rated_bytes() > 0;

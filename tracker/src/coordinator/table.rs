@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::holder_search::HolderSearch;
-use super::leases::{Leases, SourceLimits};
+use super::leases::{SourceLimits, SourceReadState};
 use super::race_history::RaceHistory;
 use super::registrants::Registrants;
 use super::validations::Validations;
@@ -66,7 +66,7 @@ pub(super) struct Table {
     pub(super) registrants: Registrants,
     pub(super) search: HolderSearch,
     pub(super) zones: Zones,
-    pub(super) leases: Leases,
+    pub(super) leases: SourceReadState,
     pub(super) validations: Validations,
     pub(super) turns: RaceHistory,
     pub(super) last_used: Now,
@@ -93,7 +93,7 @@ impl Table {
             registrants: Registrants::default(),
             search: HolderSearch::default(),
             zones: Zones::default(),
-            leases: Leases::new(),
+            leases: SourceReadState::new(),
             validations: Validations::default(),
             turns: RaceHistory::default(),
             last_used: now,

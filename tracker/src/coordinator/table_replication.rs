@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, MAX_INHERITED, OpenLease};
+use super::leases::{MAX_INHERITED, OpenLease, SourceReadState};
 use crate::file::block_set::BlockSet;
 use crate::file::version_rule::{SourceKnowledge, validated_at};
 use crate::protocol::block_set_encoding::Holds;
 use crate::protocol::message::{Extent, Lease, TableCopy};
 
-impl Leases {
+impl SourceReadState {
     pub(super) fn copy(&self, now: Now) -> TableCopy {
         TableCopy {
             meta: self.meta.clone(),
@@ -161,8 +161,8 @@ mod tests {
         set
     }
 
-    fn leases(unread: Range<u32>, read: Option<Range<u32>>) -> Leases {
-        let mut leases = Leases::new();
+    fn leases(unread: Range<u32>, read: Option<Range<u32>>) -> SourceReadState {
+        let mut leases = SourceReadState::new();
         leases.adopt_meta(meta());
         leases.unread = set(unread);
         if let Some(run) = read {
@@ -184,10 +184,10 @@ mod tests {
         assert!(!late.is_behind(NOW, &early.copy(NOW)));
         assert!(!late.is_behind(NOW, &late.copy(NOW)));
         assert!(
-            Leases::new().is_behind(NOW, &early.copy(NOW)),
+            SourceReadState::new().is_behind(NOW, &early.copy(NOW)),
             "anything is better than nothing"
         );
-        assert!(!early.is_behind(NOW, &Leases::new().copy(NOW)));
+        assert!(!early.is_behind(NOW, &SourceReadState::new().copy(NOW)));
     }
 
     #[test]

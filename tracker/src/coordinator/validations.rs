@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::leases::{Leases, OpenLease, SourceLimits};
+use super::leases::{OpenLease, SourceLimits, SourceReadState};
 use super::lost_block_check::REPORT_TIMEOUT;
 use super::registrants::Registrant;
 use super::table::{Role, Table};
@@ -433,7 +433,7 @@ impl Table {
     }
 }
 
-impl Leases {
+impl SourceReadState {
     pub(super) fn version(&self) -> Option<VersionId> {
         self.meta.as_ref().map(|meta| meta.version)
     }

@@ -8,7 +8,7 @@ use crate::file::block_set::BlockSet;
 
 /// Whether peers will supply a block of a window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Availability {
+pub enum PeerAvailability {
     /// A neighbour has it, or is downloading the file.
     Near,
     /// The task has no window, so its ordinary download fetches the block.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 
-pub(crate) use self::direction::Direction;
+pub(crate) use self::direction::DirectionPools;
 use self::recent_traffic::Rate;
 use crate::file::ids::TaskId;
 use crate::load::priority::PriorityClass;
@@ -123,8 +123,8 @@ impl SlotPool {
 /// The upload and download slots.
 #[derive(Debug)]
 pub(crate) struct Slots {
-    pub(crate) uploads: Direction,
-    pub(crate) downloads: Direction,
+    pub(crate) uploads: DirectionPools,
+    pub(crate) downloads: DirectionPools,
     /// The host's upload limit in bytes per second.
     pub(crate) upload_limit: Option<NonZeroU64>,
     /// For each class, until when the host is passing on blocks that only it has (`session/super_seeding.rs`).

@@ -5,7 +5,7 @@ use dfnode_gossip::Now;
 use super::{LocalTracker, context};
 use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockIndex, TaskId};
-use crate::file::memory_window::Availability;
+use crate::file::memory_window::PeerAvailability;
 
 impl LocalTracker {
     /// Says that only the `stored` blocks of a task are on disk, and that further ones will be kept in memory for a
@@ -47,9 +47,9 @@ impl LocalTracker {
 
     /// Whether peers will supply a block.
     #[doc(hidden)]
-    pub fn availability(&self, now: Now, id: &TaskId, block: BlockIndex) -> Availability {
+    pub fn availability(&self, now: Now, id: &TaskId, block: BlockIndex) -> PeerAvailability {
         let task = self.tasks.get_open(id);
-        task.map_or(Availability::Unknown, |task| {
+        task.map_or(PeerAvailability::Unknown, |task| {
             task.session.availability(now, block)
         })
     }

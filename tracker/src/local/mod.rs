@@ -31,7 +31,7 @@ pub use self::footprint::Footprint;
 use self::tasks::Tasks;
 use crate::announcements::Announcements;
 use crate::back_to_source::budget::BackToSourceBudget;
-use crate::back_to_source::races::Races;
+use crate::back_to_source::races::SharedRaceState;
 use crate::context::{Context, LinkActivity};
 use crate::coordinator::{CoordinatorTables, SourceLimits};
 use crate::file::block_set::BlockSet;
@@ -41,10 +41,10 @@ use crate::file::meta::Meta;
 use crate::inventory::{Churn, Index, Outbox, Rounds};
 use crate::load::admission_queue::AdmissionQueue;
 use crate::load::priority::Priorities;
-use crate::load::slots::{Direction, Slots};
+use crate::load::slots::{DirectionPools, Slots};
 use crate::output::{BlameReason, Output};
 use crate::peers::failure_detector::FailureDetector;
-use crate::peers::holders::Holders;
+use crate::peers::holders::AnnouncedHolders;
 use crate::peers::membership::MemberView;
 use crate::peers::outliers::Outliers;
 use crate::protocol::message::{Message, SignedBatch};
@@ -123,7 +123,7 @@ pub struct LocalTracker {
     verify: Verify,
     tasks: Tasks,
     coordinators: CoordinatorTables,
-    holders: Holders,
+    holders: AnnouncedHolders,
     /// Inventories received as a coordinator.
     index: Index,
     /// Inventories to send to coordinators.
@@ -133,7 +133,7 @@ pub struct LocalTracker {
     slots: Slots,
     priorities: Priorities,
     small_files: SmallFiles,
-    races: Races,
+    races: SharedRaceState,
     detector: FailureDetector,
     outliers: Outliers,
     back_to_source: BackToSourceBudget,
@@ -194,20 +194,20 @@ impl LocalTracker {
             coordinators: CoordinatorTables::new(SourceLimits {
                 readers: config.source_readers.max(1),
             }),
-            holders: Holders::default(),
+            holders: AnnouncedHolders::default(),
             index: Index::default(),
             outbox: Outbox::default(),
             rounds: Rounds::default(),
             churn: Churn::default(),
             slots: Slots {
-                uploads: Direction::new(config.upload_slots.max(1)),
-                downloads: Direction::new(config.download_slots.max(1)),
+                uploads: DirectionPools::new(config.upload_slots.max(1)),
+                downloads: DirectionPools::new(config.download_slots.max(1)),
                 upload_limit: None,
                 seeds_until: [Now::default(); 2],
             },
             priorities: Priorities::default(),
             small_files: SmallFiles::default(),
-            races: Races::default(),
+            races: SharedRaceState::default(),
             detector: FailureDetector::default(),
             outliers: Outliers::default(),
             back_to_source: BackToSourceBudget::default(),

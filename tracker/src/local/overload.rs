@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::budget::BackToSourceReason;
 use crate::file::ids::TaskId;
 use crate::peers::failure_detector::HostCheckResult;
 
@@ -58,7 +58,7 @@ impl LocalTracker {
         &mut self,
         now: Now,
         task: Option<TaskId>,
-        back_to_source: BackToSource,
+        back_to_source: BackToSourceReason,
     ) -> bool {
         let task = task.and_then(|id| self.tasks.get(&id));
         let mut cx = context!(self, now);

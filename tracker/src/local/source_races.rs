@@ -3,7 +3,7 @@
 use dfnode_gossip::{Now, PeerId};
 
 use super::{LocalTracker, context};
-use crate::back_to_source::races::{RaceMessage, RaceStep};
+use crate::back_to_source::races::{RaceMessage, RaceMessageBody};
 use crate::file::ids::{TaskId, prefix_of};
 
 impl LocalTracker {
@@ -21,15 +21,19 @@ impl LocalTracker {
         }
         let mut cx = context!(self, now);
         match message.step {
-            RaceStep::Ask { .. } | RaceStep::Lost { .. } | RaceStep::StartOver => {
+            RaceMessageBody::Ask { .. }
+            | RaceMessageBody::Lost { .. }
+            | RaceMessageBody::StartOver => {
                 self.coordinators.handle_race(&mut cx, from, message);
             }
-            RaceStep::Granted { .. } => {
+            RaceMessageBody::Granted { .. } => {
                 if let Some(task) = self.tasks.get_mut(&message.task) {
                     task.begin_race(&mut cx, from, message);
                 }
             }
-            step @ (RaceStep::ZoneTrial | RaceStep::Verdict(_) | RaceStep::ReadsForZone) => {
+            step @ (RaceMessageBody::ZoneTrial
+            | RaceMessageBody::Verdict(_)
+            | RaceMessageBody::ReadsForZone) => {
                 if let Some(task) = self.tasks.get_mut(&message.task) {
                     task.handle_zone_step(&mut cx, &from, step);
                 }

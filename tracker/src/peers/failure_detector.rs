@@ -1,6 +1,6 @@
 //! Knows once for each peer, and for all tasks, whether it is slow or gone.
 //!
-//! A task whose answer is overdue repeats nothing. It asks for the peer's [`PeerStatus`], which costs one *ping* however
+//! A task whose answer is overdue repeats nothing. It asks for the peer's [`NoAnswerReason`], which costs one *ping* however
 //! many tasks wait. A ping is an empty `Inventory`, and passes through the same queues as the request. If the peer
 //! answers it, or any other later request, the awaited answer will not come any more.
 //!
@@ -66,7 +66,7 @@ const MAX_PEERS: usize = 1024;
 
 /// Why a peer has not answered a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PeerStatus {
+pub(crate) enum NoAnswerReason {
     /// It has answered a later one. The request or its answer was lost, or the peer is silent on purpose.
     CaughtUp,
     /// It may only be slow.
@@ -247,20 +247,20 @@ impl FailureDetector {
         peer: PeerId,
         since: Now,
         asked: Now,
-    ) -> PeerStatus {
+    ) -> NoAnswerReason {
         let answer_time = self.answer_time(now, &peer);
         let meaningless = self.response_time(now, &peer) * SILENT_RESPONSES;
         let is_queue_full = self.is_one_of_several_silent(now, &peer);
         self.enter(now, peer);
         let Some(known) = self.peers.get_mut(&peer) else {
-            return PeerStatus::Gone;
+            return NoAnswerReason::Gone;
         };
         known.settle(now);
         if known.caught_up >= Some(asked) {
-            return PeerStatus::CaughtUp;
+            return NoAnswerReason::CaughtUp;
         }
         if known.answered >= Some(asked) {
-            return PeerStatus::Behind;
+            return NoAnswerReason::Behind;
         }
         let patience = (known.last_pause * 2).clamp(MIN_PATIENCE, MAX_PATIENCE);
         let (pings, silence) = known.watch(now, since, answer_time);
@@ -286,11 +286,11 @@ impl FailureDetector {
         };
         let is_deaf = pings.watched >= (meaningless * 2).clamp(MIN_WAIT, MAX_WAIT);
         if silence.length >= gone_after || is_deaf {
-            PeerStatus::Gone
+            NoAnswerReason::Gone
         } else if silence.length >= paused_after {
-            PeerStatus::Paused
+            NoAnswerReason::Paused
         } else {
-            PeerStatus::Behind
+            NoAnswerReason::Behind
         }
     }
 

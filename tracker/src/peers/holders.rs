@@ -12,7 +12,7 @@ use crate::file::ids::{TaskId, VersionId};
 use crate::file::meta::Meta;
 use crate::peers::membership::MemberView;
 use crate::peers::preferred::distance;
-use crate::protocol::event_bodies::{Length, Progress};
+use crate::protocol::event_bodies::{FileLengthEvent, Progress};
 
 /// Maximum number of tasks whose events are recorded. At the limit, a new task replaces a random one.
 const MAX_HOLDER_TASKS: usize = 16_384;
@@ -21,7 +21,7 @@ const MAX_CLAIMS: usize = 32;
 
 /// One standing event. Each can be withdrawn by itself.
 #[derive(Debug, Clone, Copy)]
-struct HolderEvent {
+struct HolderAnnouncement {
     origin: PeerId,
     kind: EventKind,
     version: VersionId,
@@ -30,10 +30,10 @@ struct HolderEvent {
     bytes: Option<u64>,
 }
 
-impl HolderEvent {
+impl HolderAnnouncement {
     fn of(event: &Event) -> Option<Self> {
         let (version, quarters, bytes) = if event.kind == EventKind::Length {
-            Length::decode(&event.body).map(|it| (it.version, 0, Some(it.bytes)))
+            FileLengthEvent::decode(&event.body).map(|it| (it.version, 0, Some(it.bytes)))
         } else {
             Progress::decode(&event.body).map(|it| (it.version, it.quarters, None))
         }?;
@@ -49,11 +49,11 @@ impl HolderEvent {
 
 /// The claims on all tasks that anybody announces.
 #[derive(Debug, Default)]
-pub(crate) struct Holders {
-    by_task: BTreeMap<TaskId, Vec<HolderEvent>>,
+pub(crate) struct AnnouncedHolders {
+    by_task: BTreeMap<TaskId, Vec<HolderAnnouncement>>,
 }
 
-impl Holders {
+impl AnnouncedHolders {
     /// The number of tasks that some peer has told of.
     pub(crate) fn tasks(&self) -> usize {
         self.by_task.len()
@@ -65,7 +65,7 @@ impl Holders {
         &'a self,
         task: &TaskId,
         view: &'a MemberView,
-    ) -> impl Iterator<Item = &'a HolderEvent> + use<'a> {
+    ) -> impl Iterator<Item = &'a HolderAnnouncement> + use<'a> {
         let claims = self.by_task.get(task).into_iter().flatten();
         claims.filter(|claim| view.contains(&claim.origin))
     }
@@ -93,10 +93,11 @@ impl Holders {
         version: Option<VersionId>,
         view: &MemberView,
     ) -> Vec<PeerId> {
-        let is_useful = |claim: &&HolderEvent| {
+        let is_useful = |claim: &&HolderAnnouncement| {
             version.is_none_or(|it| it == claim.version) && !view.is_far(&claim.origin)
         };
-        let mut claims: Vec<&HolderEvent> = self.claims(task, view).filter(is_useful).collect();
+        let mut claims: Vec<&HolderAnnouncement> =
+            self.claims(task, view).filter(is_useful).collect();
         claims.sort_unstable_by_key(|it| (Reverse(it.quarters), distance(&view.me(), &it.origin)));
         claims.into_iter().map(|claim| claim.origin).collect()
     }
@@ -113,7 +114,7 @@ impl Holders {
     pub(crate) fn hear(&mut self, event: &Event, view: &MemberView) {
         let task = TaskId::from_bytes(*event.subject.as_bytes());
         self.remove(&task, &event.origin, event.kind);
-        let Some(claim) = HolderEvent::of(event) else {
+        let Some(claim) = HolderAnnouncement::of(event) else {
             return;
         };
         if self.by_task.len() >= MAX_HOLDER_TASKS && !self.by_task.contains_key(&task) {
@@ -191,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_holder_counts_while_any_claim_remains() {
-        let (mut all, view) = (Holders::default(), view(0..9));
+        let (mut all, view) = (AnnouncedHolders::default(), view(0..9));
         all.hear(&complete(1, EventKind::Progress), &view);
         all.hear(&complete(1, EventKind::Recover), &view);
         all.remove(&TASK, &peer(1), EventKind::Progress);
@@ -207,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_full_table_takes_new_tasks() {
-        let (mut all, view) = (Holders::default(), view(0..9));
+        let (mut all, view) = (AnnouncedHolders::default(), view(0..9));
         let mut event = complete(1, EventKind::Progress);
         for number in 0..MAX_HOLDER_TASKS + 9 {
             let id = *blake3::hash(&number.to_le_bytes()).as_bytes();
@@ -220,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_returning_holder_is_listed_again() {
-        let (mut all, before) = (Holders::default(), view(0..9));
+        let (mut all, before) = (AnnouncedHolders::default(), view(0..9));
         all.hear(&complete(1, EventKind::Progress), &before);
         let without = view(2..9);
         assert_eq!(all.of(&TASK, &without).count(), 0);
@@ -229,7 +230,7 @@ mod tests {
 
     #[test]
     fn departed_holders_are_evicted_for_new_ones() {
-        let mut all = Holders::default();
+        let mut all = AnnouncedHolders::default();
         for number in 1..100 {
             all.hear(&complete(number, EventKind::Progress), &view(1..100));
         }

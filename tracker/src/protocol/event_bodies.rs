@@ -34,12 +34,12 @@ impl Progress {
 
 /// The length that a version's first reader has found: body of `Length`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Length {
+pub(crate) struct FileLengthEvent {
     pub(crate) version: VersionId,
     pub(crate) bytes: u64,
 }
 
-impl Length {
+impl FileLengthEvent {
     pub(crate) fn encode(&self) -> Bytes {
         encode_body(self).into()
     }
@@ -58,8 +58,11 @@ mod tests {
     fn a_length_has_only_version_and_bytes() {
         let (version, bytes) = (VersionId::from_bytes([7; 32]), 0x0100_0000);
         let wire = [&[7; 32][..], &[252, 0, 0, 0, 1]].concat();
-        assert_eq!(Length { version, bytes }.encode(), wire);
-        assert_eq!(Length::decode(&wire), Some(Length { version, bytes }));
-        assert_eq!(Length::decode(&[&wire[..], &[0]].concat()), None);
+        assert_eq!(FileLengthEvent { version, bytes }.encode(), wire);
+        assert_eq!(
+            FileLengthEvent::decode(&wire),
+            Some(FileLengthEvent { version, bytes })
+        );
+        assert_eq!(FileLengthEvent::decode(&[&wire[..], &[0]].concat()), None);
     }
 }

@@ -16,7 +16,7 @@ use super::concurrency::MANY_PARTNERS;
 use crate::context::Context;
 use crate::file::ids::BlockIndex;
 use crate::load::slots::SlotPool;
-use crate::source_read::SigningPolicy;
+use crate::source_read::SigningInterval;
 
 /// The bits of an offer's id that number the offers. The others hold the length of the run, less one.
 const SERIAL_BITS: u32 = 27;
@@ -92,14 +92,14 @@ impl SwarmSession {
     }
 
     /// How a read of the source gathers its blocks.
-    pub(crate) fn signing(&self, cx: &Context<'_>) -> SigningPolicy {
+    pub(crate) fn signing(&self, cx: &Context<'_>) -> SigningInterval {
         let run = self.run_blocks_at(cx, cx.slots.uploads.total_rate(cx.now), u64::MAX);
         let others = if run > 1 {
             cx.slots.busy_besides(cx.now, &self.task)
         } else {
             0
         };
-        SigningPolicy::new(self.have.len(), run, GATHER_TIME * others)
+        SigningInterval::new(self.have.len(), run, GATHER_TIME * others)
     }
 
     /// Adapts this task's limit and the host's slots to the round trip and the current rate.

@@ -139,13 +139,13 @@ impl Concurrency {
 /// Only blocks gained since then indicate link speed. Overall averages do not: an early node may have waited for a slow
 /// source, and a resuming node starts with many blocks.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Baseline {
+pub(super) struct BlockCountsAtHandshake {
     pub(super) at: Now,
     pub(super) theirs: u32,
     pub(super) ours: u32,
 }
 
-impl Baseline {
+impl BlockCountsAtHandshake {
     /// Whether the current block counts show that this node's link is weak.
     pub(super) fn shows_weakness(&self, now: Now, theirs: u32, ours: u32) -> bool {
         let got = theirs.saturating_sub(self.theirs);
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_much_slower_link_counts_as_weak() {
-        let start = Baseline {
+        let start = BlockCountsAtHandshake {
             at: Now::from_micros(0),
             theirs: 0,
             ours: 0,
@@ -273,7 +273,7 @@ mod tests {
     fn head_starts_do_not_imply_a_weak_link() {
         let at = Now::from_micros(0);
         let later = Now::from_micros(1_000_000);
-        let first = Baseline {
+        let first = BlockCountsAtHandshake {
             at,
             theirs: 0,
             ours: 500,
@@ -282,7 +282,7 @@ mod tests {
             !first.shows_weakness(later, 400, 520),
             "the other catches up"
         );
-        let beside_one_that_resumes = Baseline {
+        let beside_one_that_resumes = BlockCountsAtHandshake {
             at,
             theirs: 500,
             ours: 0,

@@ -2,7 +2,7 @@
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::concurrency::Baseline;
+use super::concurrency::BlockCountsAtHandshake;
 use super::neighbour::{HandshakeState, Neighbour};
 use super::upload::abort_uploads;
 use super::{MAX_NEIGHBOURS, SwarmSession};
@@ -198,7 +198,7 @@ impl SwarmSession {
         );
         if same && let Some(have) = hello.holds.unpack(blocks) {
             self.ask_digests(cx, from, &have);
-            let start = Baseline {
+            let start = BlockCountsAtHandshake {
                 at: now,
                 theirs: have.len(),
                 ours: self.have.len(),

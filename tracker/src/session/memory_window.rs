@@ -13,7 +13,7 @@ use super::{SwarmSession, front_due};
 use crate::context::Context;
 use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
-use crate::file::memory_window::{Availability, Window};
+use crate::file::memory_window::{PeerAvailability, Window};
 use crate::file::wanted_ranges::{MAX_PARTS, Part};
 use crate::output::Output;
 
@@ -123,9 +123,9 @@ impl SwarmSession {
         parts.take(MAX_PARTS).collect()
     }
 
-    pub(crate) fn availability(&self, now: Now, block: BlockIndex) -> Availability {
+    pub(crate) fn availability(&self, now: Now, block: BlockIndex) -> PeerAvailability {
         let Some(window) = &self.window else {
-            return Availability::Certain;
+            return PeerAvailability::Certain;
         };
         let supplies = |peer: &Neighbour| {
             let is_growing = peer.wants
@@ -134,13 +134,13 @@ impl SwarmSession {
             peer.is_partner() && (peer.have.contains(block) || is_growing)
         };
         if self.have.contains(block) || self.peers.values().any(supplies) {
-            return Availability::Near;
+            return PeerAvailability::Near;
         }
         let has_answered = |peer: &Neighbour| peer.state == HandshakeState::Known;
         if window.unread.contains(block) && self.peers.values().all(has_answered) {
-            Availability::Absent
+            PeerAvailability::Absent
         } else {
-            Availability::Unknown
+            PeerAvailability::Unknown
         }
     }
 

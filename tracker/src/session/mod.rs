@@ -35,10 +35,10 @@ use dfnode_gossip::{Now, PeerId};
 use self::block_counts::{BlockCounters, Counts};
 use self::concurrency::Concurrency;
 use self::cross_zone::ZoneGateway;
-use self::download_account::DownloadAccount;
+use self::download_account::RateLimitAccount;
 use self::neighbour::{HandshakeState, Neighbour};
 pub(crate) use self::neighbour_selection::FEW_LINKS;
-use self::round_trips::Distance;
+use self::round_trips::MinRoundTrip;
 pub(crate) use self::transfer_timeout::IDLE_TIMEOUT;
 use crate::compact::free_unused;
 use crate::context::Context;
@@ -101,7 +101,7 @@ pub(crate) struct SwarmSession {
     pub(crate) readers: u32,
     /// This node's rate limit for the task, if it ever had one.
     pub(crate) limit: Option<RateLimit>,
-    account: DownloadAccount,
+    account: RateLimitAccount,
     /// The [hops](crate::load::priority) to the nearest caller that waits, as the neighbours were last told.
     pub(crate) hops: u8,
     /// Whether any neighbour has been background. If not, offers skip the search for one.
@@ -110,7 +110,7 @@ pub(crate) struct SwarmSession {
     pub(crate) last_gain: Now,
     peers: BTreeMap<PeerId, Neighbour>,
     concurrency: Concurrency,
-    distance: Distance,
+    distance: MinRoundTrip,
     /// The peers for which the last dial failed.
     unreached: BTreeSet<PeerId>,
     wanted: BTreeMap<BlockIndex, Vec<download::BlockRequest>>,
@@ -166,14 +166,14 @@ impl SwarmSession {
             awaited: BlockSet::new(),
             readers: 0,
             limit: None,
-            account: DownloadAccount::default(),
+            account: RateLimitAccount::default(),
             hops: 0,
             has_met_background: false,
             began: now,
             last_gain: now,
             peers: BTreeMap::new(),
             concurrency: Concurrency::new(),
-            distance: Distance::new(),
+            distance: MinRoundTrip::new(),
             unreached: BTreeSet::new(),
             wanted: BTreeMap::new(),
             out: BlockSet::new(),
@@ -292,7 +292,7 @@ impl SwarmSession {
     /// Stops downloading. Held blocks are still served.
     pub(crate) fn unwant(&mut self, cx: &mut Context<'_>) {
         self.wants = false;
-        self.account = DownloadAccount::default();
+        self.account = RateLimitAccount::default();
         self.release_all_wanted(cx);
         self.broadcast_have(cx, None);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId, Zone};
 
-use super::concurrency::Baseline;
+use super::concurrency::BlockCountsAtHandshake;
 use super::transfer_timeout::TransferTimeout;
 use crate::context::Context;
 use crate::file::block_set::BlockSet;
@@ -28,7 +28,7 @@ pub(super) enum HandshakeState {
 
 /// The state of one of our upload offers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Upload {
+pub(super) enum UploadOfferState {
     /// Not answered yet.
     Offered {
         /// When the offer was sent.
@@ -47,7 +47,7 @@ pub(super) enum Upload {
     },
 }
 
-impl Upload {
+impl UploadOfferState {
     /// The blocks on their way.
     pub(super) fn blocks(&self) -> &[BlockIndex] {
         match self {
@@ -79,8 +79,8 @@ pub(super) struct Neighbour {
     /// When its download started, on our clock.
     pub(super) began: Now,
     /// The baseline for comparing its progress with ours.
-    pub(super) start: Option<Baseline>,
-    pub(super) uploads: BTreeMap<u32, Upload>,
+    pub(super) start: Option<BlockCountsAtHandshake>,
+    pub(super) uploads: BTreeMap<u32, UploadOfferState>,
     /// Why it declined our last offer, and when to retry if it sends no `Room`.
     pub(super) declined: Option<(DeclineReason, Now)>,
     /// Whether we declined its offer and must send `Room` once we can accept one.
@@ -170,7 +170,7 @@ impl Neighbour {
     /// Whether it has yet to answer an offer.
     pub(super) fn has_open_offer(&self) -> bool {
         let mut uploads = self.uploads.values();
-        uploads.any(|upload| matches!(upload, Upload::Offered { .. }))
+        uploads.any(|upload| matches!(upload, UploadOfferState::Offered { .. }))
     }
 
     /// Whether `block` is being uploaded to it.

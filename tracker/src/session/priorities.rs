@@ -2,7 +2,7 @@
 
 use dfnode_gossip::Now;
 
-use super::concurrency::Baseline;
+use super::concurrency::BlockCountsAtHandshake;
 use super::{BACKGROUND_PATIENCE, SwarmSession};
 use crate::context::Context;
 use crate::load::priority::{NOBODY_WAITS, PriorityClass};
@@ -38,7 +38,7 @@ impl SwarmSession {
         downloads.note_active(cx.now, self.class());
         // The blocks that this node has missed by yielding say nothing about its link.
         for peer in self.peers.values_mut() {
-            peer.start = peer.start.map(|_| Baseline {
+            peer.start = peer.start.map(|_| BlockCountsAtHandshake {
                 at: cx.now,
                 theirs: peer.have.len(),
                 ours: self.have.len(),

@@ -23,7 +23,7 @@ const ROUND_TRIPS: u32 = 4;
 ///
 /// Only the shortest times count. All others include queues, which more transfers would lengthen.
 #[derive(Debug)]
-pub(super) struct Distance {
+pub(super) struct MinRoundTrip {
     /// The shortest time from an offer to its `Want`, or from a `Want` to its block.
     least: Duration,
     /// The shortest time from this node's `Hello` to the neighbour's. It is too short if both greet at once, so it
@@ -32,7 +32,7 @@ pub(super) struct Distance {
     has_uploaded: bool,
 }
 
-impl Distance {
+impl MinRoundTrip {
     pub(super) const fn new() -> Self {
         Self {
             least: Duration::MAX,
@@ -80,8 +80,8 @@ mod tests {
     const BLOCK: u64 = 250_000;
     const MBIT: u64 = 125_000;
 
-    fn answered_after(millis: &[u64]) -> Distance {
-        let mut distance = Distance::new();
+    fn answered_after(millis: &[u64]) -> MinRoundTrip {
+        let mut distance = MinRoundTrip::new();
         for millis in millis {
             distance.note_answer(Duration::from_millis(*millis));
         }
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_greeting_counts_until_an_offer_is_answered() {
         let millis = Duration::from_millis;
-        let mut distance = Distance::new();
+        let mut distance = MinRoundTrip::new();
         distance.note_block(millis(60));
         assert_eq!(distance.round_trip(), None, "the link may just be slow");
         distance.note_greeting(millis(1));

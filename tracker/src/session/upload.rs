@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_gossip::{Now, PeerId};
 
 use super::concurrency::FEW_TRANSFERS;
-use super::neighbour::{Neighbour, Upload};
+use super::neighbour::{Neighbour, UploadOfferState};
 use super::{IDLE_TIMEOUT, MAX_NEIGHBOURS, SwarmSession, block_batches};
 use crate::context::Context;
 use crate::file::ids::{BlockIndex, TaskId};
@@ -76,7 +76,7 @@ impl SwarmSession {
             });
             known.uploads.insert(
                 grant,
-                Upload::Offered {
+                UploadOfferState::Offered {
                     since: cx.now,
                     suggested: suggested.clone(),
                 },
@@ -244,8 +244,8 @@ impl SwarmSession {
             return;
         };
         let upload = known.uploads.get(&want.grant);
-        let is_first = matches!(upload, Some(Upload::Offered { .. }));
-        let follows = matches!(upload, Some(Upload::Sending { more: 1.., .. }))
+        let is_first = matches!(upload, Some(UploadOfferState::Offered { .. }));
+        let follows = matches!(upload, Some(UploadOfferState::Sending { more: 1.., .. }))
             && !known.is_being_sent(want.block);
         if !(is_first || follows) || !holds {
             if is_first {
@@ -275,20 +275,20 @@ impl SwarmSession {
             return;
         };
         match upload {
-            Upload::Offered { suggested, since } => {
+            UploadOfferState::Offered { suggested, since } => {
                 let suggested = suggested.clone();
                 let took = cx.now.saturating_since(*since);
                 cx.detector.note_answer(cx.now, from, *since);
                 self.concurrency.note_answer(took);
                 self.distance.note_answer(took);
-                *upload = Upload::Sending {
+                *upload = UploadOfferState::Sending {
                     blocks: vec![want.block],
                     more: block_batches::allowed_by(want.grant) - 1,
                     since: cx.now,
                 };
                 self.count_sent(suggested, -1);
             }
-            Upload::Sending { blocks, more, .. } => {
+            UploadOfferState::Sending { blocks, more, .. } => {
                 blocks.push(want.block);
                 *more -= 1;
             }
@@ -315,7 +315,7 @@ impl SwarmSession {
         let Some(known) = self.peers.get_mut(&from) else {
             return;
         };
-        let Some(Upload::Offered { suggested, since }) = known.uploads.get(&grant) else {
+        let Some(UploadOfferState::Offered { suggested, since }) = known.uploads.get(&grant) else {
             return;
         };
         cx.detector.note_answer(cx.now, from, *since);
@@ -416,7 +416,8 @@ impl SwarmSession {
             return;
         };
         let mut uploads = known.uploads.values();
-        if let Some(Upload::Sending { since, .. }) = uploads.find(|it| it.blocks().contains(&block))
+        if let Some(UploadOfferState::Sending { since, .. }) =
+            uploads.find(|it| it.blocks().contains(&block))
         {
             self.upload_time = now.saturating_since(*since);
             known.patience.note_transfer(self.upload_time);
@@ -428,7 +429,7 @@ impl SwarmSession {
             return false;
         };
         for (grant, upload) in &mut known.uploads {
-            let Upload::Sending { blocks, .. } = upload else {
+            let UploadOfferState::Sending { blocks, .. } = upload else {
                 continue;
             };
             let Some(at) = blocks.iter().position(|sent| *sent == block) else {
@@ -453,7 +454,7 @@ impl SwarmSession {
         let before = known.uploads.len();
         known
             .uploads
-            .retain(|_, upload| matches!(upload, Upload::Sending { .. }));
+            .retain(|_, upload| matches!(upload, UploadOfferState::Sending { .. }));
         cx.slots
             .uploads
             .release(&self.task, known.class(), before - known.uploads.len());
@@ -469,7 +470,8 @@ impl SwarmSession {
     pub(super) fn end_silent_uploads(&mut self, cx: &mut Context<'_>) {
         for (id, peer) in &mut self.peers {
             let oldest = peer.uploads.values().map(|upload| match upload {
-                Upload::Offered { since, .. } | Upload::Sending { since, .. } => *since,
+                UploadOfferState::Offered { since, .. }
+                | UploadOfferState::Sending { since, .. } => *since,
             });
             let Some(oldest) = oldest.min() else { continue };
             let taken = cx.links.get(id).map_or(oldest, |link| link.taken);

@@ -4,7 +4,7 @@ use super::Task;
 use super::plain_data::AnnouncementState;
 use crate::announcements::{Announcement, MIN_ANNOUNCED_BYTES};
 use crate::context::Context;
-use crate::protocol::event_bodies::{Length, Progress};
+use crate::protocol::event_bodies::{FileLengthEvent, Progress};
 
 impl AnnouncementState {
     pub(super) const fn appoint_if(&mut self, is_chosen: bool) {
@@ -30,7 +30,7 @@ impl Task {
             .filter(|it| *it >= MIN_ANNOUNCED_BYTES)?;
         let quarters = session.have.len() * u32::from(Progress::COMPLETE) / session.blocks()?;
         Some(Announcement {
-            length: Length {
+            length: FileLengthEvent {
                 version: meta.version,
                 bytes,
             },

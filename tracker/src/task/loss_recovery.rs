@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use super::Task;
 use super::version_access::MAX_RESTARTS;
-use crate::back_to_source::budget::BackToSource;
+use crate::back_to_source::budget::BackToSourceReason;
 use crate::context::Context;
 use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockIndex, PieceIndex};
@@ -160,7 +160,7 @@ impl Task {
         if !all_isolated && timers.into_iter().flatten().all(|until| cx.now < until) {
             return;
         }
-        let stall = BackToSource::Stall {
+        let stall = BackToSourceReason::Stall {
             waited: cx.now.saturating_since(self.session.last_gain),
             patience: ALL_ISOLATED_AFTER,
         };

@@ -30,7 +30,7 @@ use self::confirmations::EvidenceSearch;
 use self::digest_dispute::Dispute;
 pub(crate) use self::plain_data::ClaimState;
 use self::plain_data::{
-    AnnouncementState, DownloadPace, FileRequest, LossDetection, UnregisteredDownload,
+    AnnouncementState, DownloadPace, LossDetection, SmallFileRequest, UnregisteredDownload,
 };
 use self::unshared_blocks::UnspreadBlocks;
 use crate::compact::free_unused;
@@ -111,7 +111,7 @@ pub(crate) struct Task {
     pace: Option<Box<DownloadPace>>,
     /// What the coordinator is told of the disk, once that has been behind.
     disk_limit: Option<DiskLimit>,
-    file_request: Option<Box<FileRequest>>,
+    file_request: Option<Box<SmallFileRequest>>,
     has_asked_for_file: bool,
     /// Whether peers may wait here for a small file that has yet to come. The first `Welcome` with the version decides.
     is_relay: Option<bool>,

@@ -7,8 +7,8 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use super::plain_data::DownloadPace;
-use crate::back_to_source::budget::BackToSource;
-use crate::back_to_source::races::{RATED_SECONDS, RaceStep, bytes_in};
+use crate::back_to_source::budget::BackToSourceReason;
+use crate::back_to_source::races::{RATED_SECONDS, RaceMessageBody, bytes_in};
 use crate::context::Context;
 use crate::file::block_set::BlockSet;
 use crate::file::ids::BlockIndex;
@@ -59,10 +59,10 @@ impl Task {
         let has_sample = self.sample_rate(now);
         if let Some(race) = self.race() {
             if !self.races_for_zone() && (!race.is_proven || race.responded.is_none()) {
-                self.send_race_step(cx, RaceStep::Ask { rate: race.rate });
+                self.send_race_step(cx, RaceMessageBody::Ask { rate: race.rate });
             }
         } else if has_sample && let Some(rate) = self.rate_to_beat(cx) {
-            self.send_race_step(cx, RaceStep::Ask { rate });
+            self.send_race_step(cx, RaceMessageBody::Ask { rate });
         }
     }
 
@@ -192,7 +192,7 @@ impl Task {
         let limit = self.lowest_limit().map_or(u64::MAX, |it| it.bytes_per_sec);
         // Even a host that uses its limit may wait for a peer's turn, which takes as long as a further block.
         let is_limited = rate.max(unseen_rate + block_rate) > limit / 2;
-        let trial = BackToSource::Trial { rate };
+        let trial = BackToSourceReason::Trial { rate };
         let may_help = cx.back_to_source.may_help(now, cx.multiplier(), trial)
             && !self.has_tried_source(cx, trial);
         if is_limited || !may_help || session.trails_its_equals() {

@@ -21,7 +21,7 @@ pub(crate) enum ClaimState {
 
 /// A pending request for the whole file.
 #[derive(Debug)]
-pub(super) struct FileRequest {
+pub(super) struct SmallFileRequest {
     pub(super) holder: PeerId,
     pub(super) began: Now,
     /// Whether it has been sent. It waits for a link first.

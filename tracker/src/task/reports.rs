@@ -6,7 +6,7 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use crate::context::Context;
-use crate::peers::failure_detector::PeerStatus;
+use crate::peers::failure_detector::NoAnswerReason;
 use crate::protocol::message::{LeaseEnd, LeaseReport, Message, ReadDetail, millis};
 use crate::protocol::rate_limit::{DiskLimit, RateLimit};
 use crate::source_read::{Read, ReadPurpose};
@@ -166,11 +166,11 @@ impl Task {
             return self.report(cx, lease, None);
         };
         let status = cx.status(coordinator, sent);
-        if status == PeerStatus::Behind {
+        if status == NoAnswerReason::Behind {
             return;
         }
         (read.unanswered, read.meta_reported) = (None, false);
-        if status == PeerStatus::CaughtUp {
+        if status == NoAnswerReason::CaughtUp {
             self.report(cx, lease, None);
         } else if !self.registration.is_asking() {
             self.registration.coordinator_is_silent(cx.now);

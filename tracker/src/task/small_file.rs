@@ -4,12 +4,12 @@ use bytes::Bytes;
 use dfnode_gossip::PeerId;
 
 use super::Task;
-use super::plain_data::FileRequest;
+use super::plain_data::SmallFileRequest;
 use crate::context::{Context, LinkActivity};
 use crate::file::ids::{BlockDigest, BlockIndex, VersionId};
 use crate::file::layout::Layout;
 use crate::output::{BlameReason, Output, Verdict};
-use crate::peers::failure_detector::{CHECK_TIME, PAUSED_AFTER, PeerStatus};
+use crate::peers::failure_detector::{CHECK_TIME, NoAnswerReason, PAUSED_AFTER};
 use crate::protocol::message::{Message, PeerRef, SignedBatch};
 use crate::session::{FEW_LINKS, IDLE_TIMEOUT};
 use crate::small_files::{FileMessage, MAX_FILE_WAIT};
@@ -114,7 +114,7 @@ impl Task {
             });
         }
         self.has_asked_for_file = true;
-        self.file_request = Some(Box::new(FileRequest {
+        self.file_request = Some(Box::new(SmallFileRequest {
             holder,
             began: cx.now,
             is_sent: false,
@@ -152,12 +152,12 @@ impl Task {
         };
         let (now, holder) = (cx.now, request.holder);
         let status = if cx.detector.is_heard_since(&holder, request.confirmed) {
-            PeerStatus::CaughtUp
+            NoAnswerReason::CaughtUp
         } else {
             cx.status(holder, request.confirmed)
         };
         request.due = cx.detector.next_look(now);
-        if status == PeerStatus::CaughtUp {
+        if status == NoAnswerReason::CaughtUp {
             // The file takes at least this long, which shows an overload before any file has come.
             cx.detector.note_file(now, holder, now - request.began);
             request.confirmed = now;
@@ -174,9 +174,9 @@ impl Task {
             cx.outliers.note_failure(now, holder, request.began);
         }
         // A supplier's uploads fill its queue, so a late host check alone is not worth a session.
-        let has_paused = status == PeerStatus::Paused
+        let has_paused = status == NoAnswerReason::Paused
             && now - request.confirmed >= cx.multiplier().timeout(PAUSED_AFTER);
-        let is_silent = has_paused || status == PeerStatus::Gone;
+        let is_silent = has_paused || status == NoAnswerReason::Gone;
         if is_late || is_silent || !may_support(cx, &holder) || !self.session.wants {
             cx.small_files.send(holder, FileMessage::Cancel(self.id));
             self.end_file_request(cx, &holder);

@@ -13,8 +13,10 @@ use dfnode_gossip::PeerId;
 
 use super::Task;
 use super::plain_data::Race;
-use crate::back_to_source::budget::BackToSource;
-use crate::back_to_source::races::{PROOF_TIME, RaceMessage, RaceStep, SLOW_RESPONSE, bytes_in};
+use crate::back_to_source::budget::BackToSourceReason;
+use crate::back_to_source::races::{
+    PROOF_TIME, RaceMessage, RaceMessageBody, SLOW_RESPONSE, bytes_in,
+};
 use crate::context::Context;
 use crate::file::ids::{BlockDigest, BlockIndex};
 use crate::file::meta::{Meta, SourceFailure};
@@ -54,7 +56,7 @@ impl Task {
         read.is_some_and(|read| read.purpose == ReadPurpose::Race)
     }
 
-    pub(super) fn send_race_step(&self, cx: &mut Context<'_>, step: RaceStep) {
+    pub(super) fn send_race_step(&self, cx: &mut Context<'_>, step: RaceMessageBody) {
         if let (Some(to), Some(version)) = (self.registration.coordinator(), self.version()) {
             let task = self.id;
             cx.races.send(
@@ -77,7 +79,7 @@ impl Task {
             return;
         };
         if !cx.races.is_proven(cx.now) {
-            let trial = BackToSource::Trial {
+            let trial = BackToSourceReason::Trial {
                 rate: cx.races.rate(cx.now),
             };
             if !cx.allow_back_to_source(trial) {
@@ -86,7 +88,7 @@ impl Task {
             cx.races.note_trial(cx.now);
         }
         let takes_all = grant.step
-            == RaceStep::Granted {
+            == RaceMessageBody::Granted {
                 responds_slowly: true,
             };
         self.race_on(cx, rate, 0, takes_all);
@@ -271,7 +273,7 @@ impl Task {
             was_warming_up
         };
         if wins && self.is_single() {
-            self.send_race_step(cx, RaceStep::StartOver);
+            self.send_race_step(cx, RaceMessageBody::StartOver);
         } else if wins {
             cx.races.note_win(cx.now, bytes, to_beat);
             // Several growing reads would follow, and each would wait for its response.
@@ -284,7 +286,7 @@ impl Task {
             let bytes = if race.is_proven { 0 } else { spent };
             self.send_race_step(
                 cx,
-                RaceStep::Lost {
+                RaceMessageBody::Lost {
                     rate: to_beat,
                     bytes,
                 },

@@ -19,8 +19,8 @@ use dfnode_gossip::{Now, PeerId, Zone};
 
 use super::Task;
 use super::zone_judge::{RaceStage, Sample, TIMES_FASTER, ZoneRace, rate_of};
-use crate::back_to_source::budget::BackToSource;
-use crate::back_to_source::races::{RaceMessage, RaceStep, bytes_in};
+use crate::back_to_source::budget::BackToSourceReason;
+use crate::back_to_source::races::{RaceMessage, RaceMessageBody, bytes_in};
 use crate::back_to_source::zone_routes::RouteVerdict;
 use crate::context::Context;
 use crate::file::ids::BlockIndex;
@@ -109,10 +109,14 @@ impl Task {
     }
 
     /// Whether a race has shown that the source would not beat this task's peers. It says nothing if they send nothing.
-    pub(crate) fn has_tried_source(&self, cx: &Context<'_>, back_to_source: BackToSource) -> bool {
+    pub(crate) fn has_tried_source(
+        &self,
+        cx: &Context<'_>,
+        back_to_source: BackToSourceReason,
+    ) -> bool {
         let is_flowing = match back_to_source {
-            BackToSource::Trial { .. } => true,
-            BackToSource::Stall { patience, .. } => {
+            BackToSourceReason::Trial { .. } => true,
+            BackToSourceReason::Stall { patience, .. } => {
                 !back_to_source.is_overdue() && cx.now - self.session.last_gain < patience
             }
         };
@@ -199,11 +203,11 @@ impl Task {
         let run = run.start.max(run.end.saturating_sub(blocks))..run.end;
         let bytes = run.len() as u64 * block_bytes;
         let is_due = cx.races.routes.may_try(cx.now, self.source, &zones, bytes);
-        if !is_due || !cx.allow_back_to_source(BackToSource::Trial { rate }) {
+        if !is_due || !cx.allow_back_to_source(BackToSourceReason::Trial { rate }) {
             return;
         }
         cx.races.routes.note_trial(cx.now);
-        self.tell(cx, self.session.zone_mates(), RaceStep::ZoneTrial);
+        self.tell(cx, self.session.zone_mates(), RaceMessageBody::ZoneTrial);
         self.begin_zone_race(cx, meta, run, ZoneRace::new(zones, rate, RaceStage::Trial));
     }
 
@@ -227,7 +231,11 @@ impl Task {
     fn leave_crossing_to_source(&mut self, cx: &mut Context<'_>) {
         if self.session.source_notice_age(cx.now) >= NOTICE_PERIOD {
             self.session.note_source_notice(cx.now);
-            self.tell(cx, self.session.fellow_gateways(), RaceStep::ReadsForZone);
+            self.tell(
+                cx,
+                self.session.fellow_gateways(),
+                RaceMessageBody::ReadsForZone,
+            );
         }
     }
 
@@ -340,11 +348,20 @@ impl Task {
                 source_won: race.stage == RaceStage::Won,
             };
             cx.races.routes.note(cx.now, self.source, verdict);
-            self.tell(cx, self.session.zone_mates(), RaceStep::Verdict(verdict));
+            self.tell(
+                cx,
+                self.session.zone_mates(),
+                RaceMessageBody::Verdict(verdict),
+            );
         }
     }
 
-    fn tell(&self, cx: &mut Context<'_>, peers: impl Iterator<Item = PeerId>, step: RaceStep) {
+    fn tell(
+        &self,
+        cx: &mut Context<'_>,
+        peers: impl Iterator<Item = PeerId>,
+        step: RaceMessageBody,
+    ) {
         if let Some(version) = self.version() {
             let task = self.id;
             for peer in peers {
@@ -361,23 +378,28 @@ impl Task {
     }
 
     /// Handles what the racing host of this zone tells its neighbours.
-    pub(crate) fn handle_zone_step(&mut self, cx: &mut Context<'_>, from: &PeerId, step: RaceStep) {
+    pub(crate) fn handle_zone_step(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &PeerId,
+        step: RaceMessageBody,
+    ) {
         if !self.session.zone_mates().any(|mate| mate == *from) {
             return;
         }
         match step {
-            RaceStep::ZoneTrial => cx.races.routes.note_trial(cx.now),
-            RaceStep::ReadsForZone => self.session.note_source_notice(cx.now),
-            RaceStep::Verdict(verdict) => {
+            RaceMessageBody::ZoneTrial => cx.races.routes.note_trial(cx.now),
+            RaceMessageBody::ReadsForZone => self.session.note_source_notice(cx.now),
+            RaceMessageBody::Verdict(verdict) => {
                 cx.races.routes.note(cx.now, self.source, verdict);
                 if !verdict.source_won {
                     self.session.forget_source_notice();
                 }
             }
-            RaceStep::Ask { .. }
-            | RaceStep::Granted { .. }
-            | RaceStep::Lost { .. }
-            | RaceStep::StartOver => {}
+            RaceMessageBody::Ask { .. }
+            | RaceMessageBody::Granted { .. }
+            | RaceMessageBody::Lost { .. }
+            | RaceMessageBody::StartOver => {}
         }
     }
 }

@@ -123,7 +123,7 @@ proptest! {
 
 #[test]
 fn the_steps_of_races_have_fixed_bytes() {
-    use crate::back_to_source::races::RaceStep::{
+    use crate::back_to_source::races::RaceMessageBody::{
         self, Ask, Granted, Lost, ReadsForZone, StartOver, ZoneTrial,
     };
 
@@ -147,7 +147,11 @@ fn the_steps_of_races_have_fixed_bytes() {
         (Lost { rate: 9, bytes: 8 }, 67, &[2, 9, 8]),
         (StartOver, 65, &[3]),
         (ZoneTrial, 65, &[4]),
-        (RaceStep::Verdict(verdict), 70, &[5, 1, b'a', 9, 8, 1]),
+        (
+            RaceMessageBody::Verdict(verdict),
+            70,
+            &[5, 1, b'a', 9, 8, 1],
+        ),
         (ReadsForZone, 65, &[6]),
     ] {
         let message = RaceMessage {

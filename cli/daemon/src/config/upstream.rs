@@ -12,7 +12,7 @@ use url::{Host, Url};
 
 use super::{SettingOrigin, Settings};
 use crate::exit::{Exit, ExitError};
-use crate::settings::StatusAddr;
+use crate::settings::ListenAddrOrOff;
 
 /// The variables for each purpose, in order of precedence.
 const HTTP: &[&str] = &["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
@@ -85,7 +85,7 @@ pub struct SchemeProxy {
 
 /// The upstream settings in effect.
 #[derive(Debug)]
-pub struct Upstream {
+pub struct UpstreamProxies {
     /// The proxy for http URLs.
     pub http: Option<SchemeProxy>,
     /// The proxy for https URLs.
@@ -98,7 +98,7 @@ pub struct Upstream {
     pub ignored: Vec<String>,
 }
 
-impl Upstream {
+impl UpstreamProxies {
     /// Takes the settings first, and then the variables.
     pub fn of(settings: &Settings) -> Self {
         let mut ignored = Vec::new();
@@ -132,11 +132,11 @@ impl Upstream {
 
 /// Returns the routes of a node with these settings, and logs them.
 pub fn routes(settings: &Settings, role: Role) -> Result<Arc<Routes>, ExitError> {
-    let upstream = Upstream::of(settings);
+    let upstream = UpstreamProxies::of(settings);
     for fault in &upstream.ignored {
         tracing::warn!("{fault}");
     }
-    let has_proxy = role == Role::Daemon && settings.values.proxy != Some(StatusAddr::Off);
+    let has_proxy = role == Role::Daemon && settings.values.proxy != Some(ListenAddrOrOff::Off);
     let proxy = |scheme: &str, choice: Option<SchemeProxy>| {
         let choice = choice.filter(|choice| !(choice.is_own && has_proxy));
         let proxy = choice.map(
@@ -185,8 +185,8 @@ fn choose(
         });
     }
     let listen = match settings.values.proxy {
-        Some(StatusAddr::At(address)) => address,
-        Some(StatusAddr::Off) | None => DEFAULT_LISTEN,
+        Some(ListenAddrOrOff::At(address)) => address,
+        Some(ListenAddrOrOff::Off) | None => DEFAULT_LISTEN,
     };
     let mut own = None;
     for (name, text) in settings.proxy_variables.among(names) {

@@ -9,13 +9,13 @@ use crate::config::{Settings, read_file};
 
 /// A key that a plain `dfnode run` would not find.
 #[derive(Debug)]
-pub(crate) struct NamedKey {
+pub(crate) struct KeyToSave {
     keys: ClusterKeys,
     plain: KeyLookup,
     replaces_another: bool,
 }
 
-impl NamedKey {
+impl KeyToSave {
     /// Returns the key to remember, if any. A key from the variable is never written to disk.
     pub(crate) fn of(membership: &Membership, settings: &Settings) -> Option<Self> {
         let Membership::Keyed(keys, KeyOrigin::File(_)) = membership else {

@@ -29,7 +29,7 @@ const REQUEST_TARGETS: [&str; 5] = [
 
 /// The recent messages about files.
 #[derive(Clone)]
-pub(super) struct Repeats {
+pub(super) struct RepeatCounts {
     counts: Arc<Mutex<BTreeMap<String, RepeatDecision>>>,
     /// Whether the log's level asks for every line.
     is_verbose: fn() -> bool,
@@ -42,7 +42,7 @@ enum RepeatDecision {
     Omitted(u64),
 }
 
-impl Repeats {
+impl RepeatCounts {
     pub(super) fn new(is_verbose: fn() -> bool) -> Self {
         Self {
             counts: Arc::default(),
@@ -89,7 +89,7 @@ impl Repeats {
     }
 }
 
-impl<S: Subscriber> Layer<S> for Repeats {
+impl<S: Subscriber> Layer<S> for RepeatCounts {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let about = event.metadata();
         if (self.is_verbose)() || !is_about_a_file(about) {
@@ -118,7 +118,7 @@ fn is_about_a_file(about: &Metadata<'_>) -> bool {
 
 /// Logs the sums of one message while it is frequent. Dropping it logs the rest, as when the daemon stops.
 struct RepeatReporter {
-    repeats: Repeats,
+    repeats: RepeatCounts,
     level: Level,
     message: String,
 }
@@ -170,7 +170,7 @@ mod tests {
         let log = tracing_subscriber::fmt()
             .with_ansi(false)
             .with_writer(file.reopen().unwrap());
-        let _log = tracing::subscriber::set_default(log.finish().with(Repeats::new(|| false)));
+        let _log = tracing::subscriber::set_default(log.finish().with(RepeatCounts::new(|| false)));
         let count = |words| {
             std::fs::read_to_string(&file)
                 .unwrap()

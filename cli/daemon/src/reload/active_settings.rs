@@ -23,7 +23,7 @@ use crate::settings::{ReloadScope, keys, keys_with};
 use crate::text_file::MAX_FILE_BYTES;
 
 /// A daemon's settings: those of its start, and the live ones of its last reload.
-pub(crate) struct Running {
+pub(crate) struct ActiveSettings {
     /// The host's own.
     pub(crate) settings: Settings,
     pub(crate) cluster: ClusterSettings,
@@ -36,7 +36,7 @@ pub(crate) struct Running {
 /// The result of a reload. It names keys and no values, which may hold logins.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Changes {
+pub struct ChangedSettings {
     applied: Vec<String>,
     needs_restart: Vec<String>,
     /// The keys of the file that a flag or variable of the daemon overrides.
@@ -45,7 +45,7 @@ pub struct Changes {
     pub warnings: Vec<String>,
 }
 
-impl Changes {
+impl ChangedSettings {
     /// Describes the result for the user.
     pub fn lines(&self) -> Vec<String> {
         let groups = [
@@ -67,7 +67,7 @@ impl Changes {
     }
 }
 
-impl Running {
+impl ActiveSettings {
     pub(crate) fn new(settings: Settings, membership: &Membership) -> Self {
         let mut files = Vec::from_iter(settings.values.cacert.clone().map(|path| ("cacert", path)));
         if let Membership::Keyed(_, KeyOrigin::File(path) | KeyOrigin::Created(path)) = membership {
@@ -89,7 +89,7 @@ impl Running {
         &mut self,
         node: &Handle,
         services: &Services,
-    ) -> Result<Changes, String> {
+    ) -> Result<ChangedSettings, String> {
         let changes = self.apply(node, services).await.map_err(|failure| {
             let why = format!("the configuration was not reloaded: {:#}", failure.error);
             error!("{why}");
@@ -142,7 +142,11 @@ impl Running {
         settings
     }
 
-    async fn apply(&mut self, node: &Handle, services: &Services) -> Result<Changes, ExitError> {
+    async fn apply(
+        &mut self,
+        node: &Handle,
+        services: &Services,
+    ) -> Result<ChangedSettings, ExitError> {
         let (next, mut changes) = self.read()?;
         self.enact(&next, node, services).await?;
         if next.values.admins() != self.settings.values.admins() {
@@ -171,7 +175,7 @@ impl Running {
     }
 
     /// Returns the running settings with the file's live ones, and the differences.
-    fn read(&self) -> Result<(Settings, Changes), ExitError> {
+    fn read(&self) -> Result<(Settings, ChangedSettings), ExitError> {
         let new = self.load()?;
         let (mut values, wanted) = (table_of(&self.settings.values)?, table_of(&new.values)?);
         let mut differing = keys();
@@ -194,7 +198,7 @@ impl Running {
             next.origins.insert(key.clone(), new.origin(key).clone());
         }
         (next.values, next.file) = (overlay(values, Table::new())?, new.file);
-        let changes = Changes {
+        let changes = ChangedSettings {
             applied,
             needs_restart,
             overridden: new.overridden,
@@ -262,7 +266,8 @@ mod tests {
     /// Starts with the first file and `flags`, and reloads each further one. Returns the results and the last values.
     fn reloads(flags: &[&str], files: &[&str]) -> (Vec<String>, NodeArgs) {
         let folder = TempDir::new().unwrap();
-        let mut running = Running::new(load(&folder, files[0], flags).unwrap(), &Membership::Alone);
+        let mut running =
+            ActiveSettings::new(load(&folder, files[0], flags).unwrap(), &Membership::Alone);
         let mut results = Vec::new();
         for &text in &files[1..] {
             fs::write(folder.path().join("dfnode.toml"), text).unwrap();
@@ -340,7 +345,7 @@ mod tests {
         let (path, key) = (folder.path().join("key"), Token::generate());
         fs::write(&path, key.to_string()).unwrap();
         let membership = Membership::Keyed(ClusterKeys::new(key), KeyOrigin::File(path.clone()));
-        let running = Running::new(load(&folder, "", &[]).unwrap(), &membership);
+        let running = ActiveSettings::new(load(&folder, "", &[]).unwrap(), &membership);
         assert!(running.read().unwrap().1.needs_restart.is_empty());
         fs::write(&path, Token::generate().to_string()).unwrap();
         assert_eq!(running.read().unwrap().1.needs_restart, ["cluster-key"]);
@@ -350,7 +355,7 @@ mod tests {
     fn a_file_that_is_no_file_is_refused() {
         let mut settings = loaded("", &[]);
         settings.file = Some("/dev/null".into());
-        let running = Running::new(settings, &Membership::Alone);
+        let running = ActiveSettings::new(settings, &Membership::Alone);
         let why = running.read().unwrap_err().error.to_string();
         assert!(why.contains("not a regular file"), "{why}");
     }

@@ -28,8 +28,8 @@ use super::get::GetOptions;
 use super::log::LogFormat;
 use super::rate::{Rate, text_or_number};
 use super::rows::{ReloadScope, is_unset, settings};
-use super::values::StoreFolder;
-use super::values::{AdvertisedAddress, DurationValue, JoinAddress, StatusAddr};
+use super::values::RemoteFolderUrl;
+use super::values::{AdvertisedAddress, DurationValue, JoinAddress, ListenAddrOrOff};
 use crate::config::absolute;
 use crate::log::DEFAULT_LEVEL;
 
@@ -51,7 +51,7 @@ settings! {
 
     /// A store's or hub's folder whose files all have the same readers, such as `s3://BUCKET/PREFIX/?endpoint=URL`; the source then authorizes a caller once for many files
     #[arg(long, value_name = "URL", env = "DFNODE_SAME_READERS", value_delimiter = ',')]
-    same_readers: Vec<StoreFolder>, LiveOnHost;
+    same_readers: Vec<RemoteFolderUrl>, LiveOnHost;
 
     /// Do not discover members on the local network with mDNS
     #[arg(long, env = "DFNODE_NO_MDNS", bool_flag())]
@@ -91,7 +91,7 @@ settings! {
     /// The address of the status page and metrics, or `off`; anyone who can reach it can read them [default:
     /// 127.0.0.1:65002]
     #[arg(long, value_name = "ADDR", env = "DFNODE_STATUS")]
-    status: Option<StatusAddr>, Restart;
+    status: Option<ListenAddrOrOff>, Restart;
 
     /// This host's zone, such as a rack or a data centre; a file is transferred into each zone about once
     #[arg(long, value_name = "ZONE", env = "DFNODE_ZONE")]
@@ -191,12 +191,12 @@ settings! {
 
     /// The proxy's listen address, or `off` [default: 127.0.0.1:65001]
     #[arg(long, value_name = "ADDR", env = "DFNODE_PROXY", help_heading = "Proxy")]
-    proxy: Option<StatusAddr>, Restart;
+    proxy: Option<ListenAddrOrOff>, Restart;
 
     /// A second address of the proxy, for pods and other untrusted clients, which reach only --pod-upstream [default:
     /// off]
     #[arg(long, value_name = "ADDR", env = "DFNODE_POD_PROXY", help_heading = "Proxy")]
-    pod_proxy: Option<StatusAddr>, Restart;
+    pod_proxy: Option<ListenAddrOrOff>, Restart;
 
     /// Let clients of --pod-proxy reach this host, on any port unless you give one; name token servers and the targets of redirects too
     #[arg(long, value_name = "HOST[:PORT]", env = "DFNODE_POD_UPSTREAM", value_delimiter = ',', help_heading = "Proxy")]

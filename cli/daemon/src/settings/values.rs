@@ -98,10 +98,10 @@ impl fmt::Display for JoinAddress {
 /// A folder of a store, with its endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct StoreFolder(pub(super) Url);
-as_text!(StoreFolder);
+pub struct RemoteFolderUrl(pub(super) Url);
+as_text!(RemoteFolderUrl);
 
-impl FromStr for StoreFolder {
+impl FromStr for RemoteFolderUrl {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
@@ -123,7 +123,7 @@ impl FromStr for StoreFolder {
     }
 }
 
-impl fmt::Display for StoreFolder {
+impl fmt::Display for RemoteFolderUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
@@ -171,15 +171,15 @@ impl fmt::Display for AdvertisedAddress {
 /// The listen address of the status page or the proxy, or `off`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum StatusAddr {
+pub enum ListenAddrOrOff {
     /// Disabled.
     Off,
     /// Listens on this address.
     At(SocketAddr),
 }
-as_text!(StatusAddr);
+as_text!(ListenAddrOrOff);
 
-impl FromStr for StatusAddr {
+impl FromStr for ListenAddrOrOff {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
@@ -193,7 +193,7 @@ impl FromStr for StatusAddr {
     }
 }
 
-impl fmt::Display for StatusAddr {
+impl fmt::Display for ListenAddrOrOff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Off => f.write_str("off"),
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_stores_folder_names_its_server() {
-        let folder: StoreFolder = "s3://b/set/?endpoint=http://m:9000".parse().unwrap();
+        let folder: RemoteFolderUrl = "s3://b/set/?endpoint=http://m:9000".parse().unwrap();
         assert_eq!(folder.to_string().parse(), Ok(folder));
         for unsound in [
             "s3://b/set/",
@@ -288,7 +288,7 @@ mod tests {
             "https://m/b/?endpoint=m",
             "s3://b/?region=a&x=1",
         ] {
-            assert!(unsound.parse::<StoreFolder>().is_err(), "{unsound}");
+            assert!(unsound.parse::<RemoteFolderUrl>().is_err(), "{unsound}");
         }
     }
 
@@ -313,7 +313,7 @@ mod tests {
                 .to_string(),
             "[2001:db8::1]:7"
         );
-        assert_eq!("off".parse::<StatusAddr>().unwrap().to_string(), "off");
+        assert_eq!("off".parse::<ListenAddrOrOff>().unwrap().to_string(), "off");
         assert_eq!(
             DurationValue(Duration::from_mins(90)).to_string().parse(),
             Ok(DurationValue(Duration::from_mins(90)))

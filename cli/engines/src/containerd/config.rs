@@ -9,7 +9,7 @@ use super::installation::Installation;
 use crate::config_formats::{self, entries, strings};
 use crate::engine::MARK;
 use crate::finding::Finding;
-use crate::host_files::{Host, Version, file_name};
+use crate::host_files::{HostFiles, Version, file_name};
 
 /// The plugin that pulls for Kubernetes, in files of version 1, 2, and 3 or later.
 const PLUGINS: [&str; 3] = [
@@ -57,7 +57,7 @@ pub(super) struct Config {
 
 impl Config {
     /// Reads all files. A missing main file counts as one that sets nothing.
-    pub(super) fn load(host: &Host, installation: &Installation) -> Result<Self, Finding> {
+    pub(super) fn load(host: &HostFiles, installation: &Installation) -> Result<Self, Finding> {
         let read = |path: &Path| {
             let text = host
                 .read(path)?
@@ -293,7 +293,7 @@ fn plugin_names(
 }
 
 /// Returns the files that an import names. Its file name may contain `*`.
-fn matching(host: &Host, pattern: &Path) -> Vec<PathBuf> {
+fn matching(host: &HostFiles, pattern: &Path) -> Vec<PathBuf> {
     let mut paths = host.list(pattern.parent().unwrap_or(pattern), "");
     paths.retain(|path| matches(file_name(pattern), file_name(path)));
     paths
@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn format_4_names_the_socket_in_a_plugin() {
-        let mut host = Host::new(Path::new("/nonexistent"), drop);
+        let mut host = HostFiles::new(Path::new("/nonexistent"), drop);
         let text = format!("version = 4\n[plugins.'{SERVER_PLUGIN}']\naddress = '/run/own.sock'\n");
         host.overlay
             .insert("/etc/containerd/config.toml".into(), Some(text));

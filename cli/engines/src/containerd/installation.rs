@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::engine::CONTAINERD_HOSTS_DIR;
-use crate::host_files::{Host, Version};
+use crate::host_files::{HostFiles, Version};
 use crate::process::{Process, flag};
 use crate::service_unit::Service;
 
@@ -34,7 +34,7 @@ pub(super) struct Installation {
 
 impl Installation {
     /// Returns at least one installation.
-    pub(super) fn all(host: &Host) -> Vec<Self> {
+    pub(super) fn all(host: &HostFiles) -> Vec<Self> {
         let mut all = Self::bundled(host);
         let plain = Self::plain(host);
         // The other containerd of Talos runs only system services, and one beside k0s has the same `certs.d`.
@@ -48,7 +48,7 @@ impl Installation {
     }
 
     /// Returns the installations of Kubernetes distributions.
-    pub(super) fn bundled(host: &Host) -> Vec<Self> {
+    pub(super) fn bundled(host: &HostFiles) -> Vec<Self> {
         let mut all = vec![
             Self::rancher(host, "k3s", "k3s"),
             Self::rancher(host, "rke2", "rke2-server"),
@@ -60,7 +60,7 @@ impl Installation {
         all
     }
 
-    fn plain(host: &Host) -> Self {
+    fn plain(host: &HostFiles) -> Self {
         let is_bundled = |process: &Process| {
             let places = [
                 "/run/docker/",
@@ -97,7 +97,7 @@ impl Installation {
         }
     }
 
-    fn k0s(host: &Host) -> Option<Self> {
+    fn k0s(host: &HostFiles) -> Option<Self> {
         let (own, others): (Vec<_>, Vec<_>) = Process::daemons(host, "containerd")
             .partition(|process| process.args.concat().contains("/k0s/"));
         let process = own.into_iter().next();
@@ -126,7 +126,7 @@ impl Installation {
         })
     }
 
-    fn rancher(host: &Host, name: &'static str, server: &str) -> Self {
+    fn rancher(host: &HostFiles, name: &'static str, server: &str) -> Self {
         let settings = host.text(format!("/etc/rancher/{name}/config.yaml"));
         let moved = settings
             .lines()
@@ -154,7 +154,7 @@ impl Installation {
         }
     }
 
-    fn microk8s(host: &Host) -> Self {
+    fn microk8s(host: &HostFiles) -> Self {
         let mut daemons = Process::daemons(host, "containerd");
         let config = ["containerd-template.toml", "containerd.toml"]
             .map(|name| Path::new(SNAP_DATA).join("args").join(name));
@@ -176,7 +176,7 @@ impl Installation {
         }
     }
 
-    fn talos(host: &Host) -> Self {
+    fn talos(host: &HostFiles) -> Self {
         let main = "/etc/cri/containerd.toml";
         Self {
             distribution: Some("Talos"),

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::config_formats;
 use crate::engine::DOCKER_SETTINGS;
 use crate::finding::Finding;
-use crate::host_files::{Host, parse_version};
+use crate::host_files::{HostFiles, parse_version};
 use crate::hosts_file::is_loopback;
 use crate::process::{Process, flag};
 use crate::service_unit::Service;
@@ -39,7 +39,7 @@ pub(super) struct DockerSettings {
 }
 
 impl DockerSettings {
-    pub(super) fn load(host: &Host) -> Result<Self, Finding> {
+    pub(super) fn load(host: &HostFiles) -> Result<Self, Finding> {
         let mut service = Service::load(host, "docker");
         let process = Process::daemons(host, "dockerd").next();
         let mut args = service.args.clone();
@@ -153,7 +153,7 @@ impl DockerSettings {
     }
 
     /// Whether dockerd reads `hosts.toml` files, at the latest after a restart.
-    pub(super) fn reads_hosts_files(&self, host: &Host) -> bool {
+    pub(super) fn reads_hosts_files(&self, host: &HostFiles) -> bool {
         let running = self
             .info
             .as_ref()

@@ -9,12 +9,12 @@ use crate::config_formats::{entries, strings};
 
 /// A server's URL and settings. An empty URL means the registry in the image's name.
 #[derive(Clone, Copy)]
-pub(super) struct Entry<'a> {
+pub(super) struct ServerEntry<'a> {
     pub(super) url: &'a str,
     pub(super) settings: &'a Item,
 }
 
-impl<'a> Entry<'a> {
+impl<'a> ServerEntry<'a> {
     /// Whether the engine uses it for `pull` or `resolve`.
     pub(super) fn can(self, capability: &str) -> bool {
         let all = strings(self.settings.get("capabilities"));

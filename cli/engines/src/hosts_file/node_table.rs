@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 
 use toml_edit::{Array, Item, Key, Value};
 
-use super::entry::Entry;
-use super::route::Route;
+use super::entry::ServerEntry;
+use super::route::MirrorChain;
 use crate::config_formats::entries;
 
 /// Names the mirrors that the node reads through.
@@ -39,7 +39,7 @@ impl NodeTable {
         }
     }
 
-    pub(super) fn read(entry: Entry<'_>) -> Self {
+    pub(super) fn read(entry: ServerEntry<'_>) -> Self {
         let mut settings = lines(entries(Some(entry.settings)));
         settings.remove("header");
         Self {
@@ -50,7 +50,7 @@ impl NodeTable {
     }
 
     /// Replaces the marked settings by those that `route` needs.
-    pub(super) fn following(mut self, route: &Route) -> Self {
+    pub(super) fn following(mut self, route: &MirrorChain) -> Self {
         for lines in [&mut self.settings, &mut self.headers] {
             lines.retain(|_, text| !text.ends_with(DERIVED));
         }

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use toml_edit::Item;
 
 use super::HostsFile;
-use super::entry::{Entry, is_loopback, is_plain_http, is_registry, server_name};
+use super::entry::{ServerEntry, is_loopback, is_plain_http, is_registry, server_name};
 use crate::engine::DEFAULT_HOSTS;
 use crate::finding::Finding;
-use crate::host_files::Host;
+use crate::host_files::HostFiles;
 use crate::plan::PlanInput;
 
 /// The node refuses a request that names more mirrors.
@@ -55,7 +55,7 @@ impl UnservedReason {
 
 /// How the node serves one registry.
 #[derive(Default)]
-pub(crate) struct Route {
+pub(crate) struct MirrorChain {
     /// How many of the other entries stay before the node's.
     pub(super) position: usize,
     /// The mirrors among those, and why the node cannot use the last of them.
@@ -72,7 +72,7 @@ pub(crate) struct Route {
     pub(crate) trust: BTreeMap<Option<String>, Vec<PathBuf>>,
 }
 
-impl Route {
+impl MirrorChain {
     /// Finds the route for the registry that `file` configures.
     pub(crate) fn of(
         context: &PlanInput<'_>,
@@ -85,8 +85,9 @@ impl Route {
         if context.is_node(server.url) {
             server.url = "";
         }
-        let is_own = |entry: &Entry<'_>| entry.url.is_empty() || is_registry(entry.url, registry);
-        let serves_all = |entry: &Entry<'_>| entry.can("pull") && entry.can("resolve");
+        let is_own =
+            |entry: &ServerEntry<'_>| entry.url.is_empty() || is_registry(entry.url, registry);
+        let serves_all = |entry: &ServerEntry<'_>| entry.can("pull") && entry.can("resolve");
         let end = others
             .iter()
             .position(|entry| is_own(entry) && serves_all(entry));
@@ -123,8 +124,8 @@ impl Route {
         Ok(route)
     }
 
-    fn add_mirrors(&mut self, host: &Host, folder: &Path, mirrors: &[Entry<'_>]) {
-        let is_used = |entry: &&Entry<'_>| entry.can("pull") && !entry.is_dragonfly();
+    fn add_mirrors(&mut self, host: &HostFiles, folder: &Path, mirrors: &[ServerEntry<'_>]) {
+        let is_used = |entry: &&ServerEntry<'_>| entry.can("pull") && !entry.is_dragonfly();
         let last_unusable = mirrors.iter().enumerate().rev().find_map(|(index, entry)| {
             let excess = (mirrors.len() - index > MAX_MIRRORS)
                 .then_some("exceeds the number of mirrors that the node can use");
@@ -147,7 +148,7 @@ impl Route {
 }
 
 /// Fails if the engine reaches the registry in a way that the node cannot.
-fn check_access(entry: Entry<'_>) -> Result<(), UnservedReason> {
+fn check_access(entry: ServerEntry<'_>) -> Result<(), UnservedReason> {
     let mut headers = entry.headers().into_iter();
     if entry.is_unverified() {
         Err(UnservedReason::Insecure)
@@ -160,7 +161,7 @@ fn check_access(entry: Entry<'_>) -> Result<(), UnservedReason> {
     }
 }
 
-fn registry_url(entry: Entry<'_>, registry: &str) -> Result<Option<String>, UnservedReason> {
+fn registry_url(entry: ServerEntry<'_>, registry: &str) -> Result<Option<String>, UnservedReason> {
     if entry.url.is_empty() {
         return Ok(None);
     }
@@ -174,7 +175,7 @@ fn registry_url(entry: Entry<'_>, registry: &str) -> Result<Option<String>, Unse
 }
 
 /// Returns why the node cannot ask a mirror as the engine does.
-fn why_unusable(host: &Host, folder: &Path, entry: Entry<'_>) -> Option<&'static str> {
+fn why_unusable(host: &HostFiles, folder: &Path, entry: ServerEntry<'_>) -> Option<&'static str> {
     let is_unreadable = |file: &PathBuf| host.text(file).is_empty();
     if entry.is_dragonfly() {
         None

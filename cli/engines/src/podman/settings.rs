@@ -7,7 +7,7 @@ use toml_edit::{DocumentMut, Item};
 
 use crate::config_formats::{self, strings};
 use crate::finding::Finding;
-use crate::host_files::{Host, file_name};
+use crate::host_files::{HostFiles, file_name};
 use crate::variables::Variables;
 
 pub(super) const ENV: [&str; 2] = ["engine", "env"];
@@ -19,7 +19,7 @@ pub(super) struct Settings(Vec<(PathBuf, DocumentMut)>);
 
 impl Settings {
     /// Reads `containers.conf` and its drop-ins in each folder.
-    pub(super) fn load(host: &Host, folders: &[&Path]) -> Result<Self, Finding> {
+    pub(super) fn load(host: &HostFiles, folders: &[&Path]) -> Result<Self, Finding> {
         let files = |folder: &&Path| {
             let drop_ins = host.list(folder.join("containers.conf.d"), ".conf");
             std::iter::once(folder.join("containers.conf")).chain(drop_ins)
@@ -28,7 +28,7 @@ impl Settings {
     }
 
     /// Reads the files that podman 6 reads for some users. It sorts the drop-ins of all folders by their names.
-    pub(super) fn load_with(host: &Host, drop_ins: &[PathBuf]) -> Result<Self, Finding> {
+    pub(super) fn load_with(host: &HostFiles, drop_ins: &[PathBuf]) -> Result<Self, Finding> {
         let mut by_name = BTreeMap::new();
         for root in SYSTEM.map(Path::new) {
             let common = PathBuf::from("containers.conf.d");
@@ -42,7 +42,7 @@ impl Settings {
     }
 
     pub(super) fn of_files(
-        host: &Host,
+        host: &HostFiles,
         paths: impl IntoIterator<Item = PathBuf>,
     ) -> Result<Self, Finding> {
         let read = |path: PathBuf| {

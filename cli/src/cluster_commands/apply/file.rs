@@ -10,7 +10,7 @@ use dfnode_daemon::config_check::cluster_setting;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::args::{JobArgs, PinArgs, ignore_empty_variables};
+use crate::args::{PinArgs, StartJobArgs, ignore_empty_variables};
 use crate::cluster_commands::jobs;
 use crate::text_file;
 
@@ -41,7 +41,7 @@ struct File {
     #[serde(default)]
     pins: Vec<Pin>,
     #[serde(default)]
-    blocks: Vec<Block>,
+    blocks: Vec<Ban>,
     #[serde(default)]
     settings: BTreeMap<String, Value>,
 }
@@ -61,14 +61,14 @@ struct Pin {
     deny_unknown_fields,
     expecting = "a block with keys, such as `name: NAME`"
 )]
-struct Block {
+struct Ban {
     name: String,
     #[serde(default)]
     reason: String,
 }
 
 /// Returns the request, and the arguments for each of its pins.
-pub(super) fn read(path: &Path) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
+pub(super) fn read(path: &Path) -> anyhow::Result<(Apply, Vec<StartJobArgs>)> {
     parse(&text_file::read(path)?).with_context(|| path.display().to_string())
 }
 
@@ -152,7 +152,7 @@ fn has_lost_text(value: &Value) -> bool {
     }
 }
 
-fn parse(content: &str) -> anyhow::Result<(Apply, Vec<JobArgs>)> {
+fn parse(content: &str) -> anyhow::Result<(Apply, Vec<StartJobArgs>)> {
     // The parser of YAML refuses some JSON, such as escaped surrogate pairs.
     let file: File = if content.trim_start().starts_with('{') {
         serde_json::from_str(content)?
@@ -188,7 +188,7 @@ fn text(value: &Value) -> String {
 
 impl Pin {
     /// Returns its hash too. If a release computed another, an upgrade would resolve all names again.
-    fn parse(&self) -> anyhow::Result<(String, JobArgs, PinArgs)> {
+    fn parse(&self) -> anyhow::Result<(String, StartJobArgs, PinArgs)> {
         let mut words = Vec::new();
         for (key, value) in &self.flags {
             let Some((_, flag)) = FLAGS.iter().find(|it| it.0 == key) else {
@@ -215,7 +215,7 @@ impl Pin {
         words.sort_unstable();
         words.extend(["--".to_owned(), self.name.clone()]);
         let hash = blake3::hash(&serde_json::to_vec(&(self.export, &words))?);
-        let parser = PinArgs::augment_args(JobArgs::augment_args(Command::new("pin")));
+        let parser = PinArgs::augment_args(StartJobArgs::augment_args(Command::new("pin")));
         let parser = ignore_empty_variables(parser);
         let matches = parser
             .no_binary_name(true)
@@ -227,7 +227,7 @@ impl Pin {
             })?;
         Ok((
             hash.to_hex()[..16].to_owned(),
-            JobArgs::from_arg_matches(&matches)?,
+            StartJobArgs::from_arg_matches(&matches)?,
             PinArgs {
                 export: self.export,
                 ..PinArgs::from_arg_matches(&matches)?

@@ -8,10 +8,10 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use dfnode_base::ambient::seed;
 use dfnode_base::descriptor::is_on_fuse;
-use dfnode_cluster::shares::{OfferFile, OfferedFile, OfferedFiles, SharedPart};
-use dfnode_content::share::{List, Part, PartSource, Tree, open_file};
+use dfnode_cluster::shares::{OfferBatch, OfferFile, OfferFileReply, SharedPart};
+use dfnode_content::share::{FileOrPack, List, PartSource, Tree, open_file};
 use dfnode_node::control::Client;
-use dfnode_source::share::{Address, Key, Name};
+use dfnode_source::share::{DigestAddress, Key, Name};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::args::ShareArgs;
@@ -73,7 +73,7 @@ impl<'a> ShareUploader<'a> {
         args: &ShareArgs,
         mut tree: Tree,
         earlier: Option<&List>,
-    ) -> Result<(Address, Vec<SharedPart>, usize), ExitError> {
+    ) -> Result<(DigestAddress, Vec<SharedPart>, usize), ExitError> {
         let (root, follows) = (&args.path, args.follow_links);
         let groups = tree.divide(earlier).map_err(unreadable)?;
         let paths = groups.iter().filter_map(|group| match &group.source {
@@ -105,12 +105,12 @@ impl<'a> ShareUploader<'a> {
         }
         let (list, bytes) = tree.finish().map_err(unreadable)?;
         let file = temporary(|mut file| file.write_all(&bytes))?;
-        let address = Address {
+        let address = DigestAddress {
             is_folder: true,
             ..self.offer(&file, true, root).await?.address
         };
         let mut bases = earlier.map_or_default(|it| list.bases(it)).into_iter();
-        let part = |part: &Part| SharedPart {
+        let part = |part: &FileOrPack| SharedPart {
             address: address.part(part.digest),
             base: bases.next().flatten().map(|digest| address.part(digest)),
         };
@@ -126,7 +126,7 @@ impl<'a> ShareUploader<'a> {
         path: &Path,
         follows_link: bool,
         copy: bool,
-    ) -> Result<OfferedFile, ExitError> {
+    ) -> Result<OfferFileReply, ExitError> {
         let file = open_file(path, follows_link).map_err(unreadable)?;
         self.offer_followed(file, copy, path).await
     }
@@ -137,7 +137,7 @@ impl<'a> ShareUploader<'a> {
         file: File,
         copy: bool,
         path: &Path,
-    ) -> Result<OfferedFile, ExitError> {
+    ) -> Result<OfferFileReply, ExitError> {
         let file = self.meter.follow(file);
         // The node reads no file whose server a user may stall.
         let offered = if is_on_fuse(&file)? {
@@ -156,11 +156,11 @@ impl<'a> ShareUploader<'a> {
         file: &File,
         copy: bool,
         path: &Path,
-    ) -> Result<OfferedFile, ExitError> {
+    ) -> Result<OfferFileReply, ExitError> {
         let mut request = OfferFile {
             key: self.key,
             copy,
-            batch: Some(OfferedFiles {
+            batch: Some(OfferBatch {
                 id: self.batch_id,
                 name: self.name.clone(),
                 bytes: self.copied_bytes.get(),
@@ -194,8 +194,8 @@ impl<'a> ShareUploader<'a> {
     }
 }
 
-pub(super) const fn part_of(offered: &OfferedFile) -> Part {
-    Part {
+pub(super) const fn part_of(offered: &OfferFileReply) -> FileOrPack {
+    FileOrPack {
         digest: offered.address.digest,
         length: offered.length,
     }

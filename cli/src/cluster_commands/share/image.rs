@@ -11,7 +11,7 @@ use dfnode_cluster::shares::{
 use dfnode_content::image::{DOCKER_HUB, ImageName};
 use dfnode_content::share::List;
 use dfnode_source::image_names::IMAGE_REGISTRY;
-use dfnode_source::share::{Address, Name, Target};
+use dfnode_source::share::{DigestAddress, Name, Target};
 use dfnode_view::counted;
 
 use super::ENDED;
@@ -103,7 +103,7 @@ async fn offer(
     }
     let list = List::of_whole_files(&parts).map_err(bad)?;
     let file = SpooledFile::of(&list.encode()[..])?.open()?;
-    let address = Address {
+    let address = DigestAddress {
         is_folder: true,
         ..sharer.offer(&file, true, &args.path).await?.address
     };

@@ -58,7 +58,7 @@ struct DockerManifestEntry {
     layers: Option<Vec<String>>,
 }
 
-struct Reader {
+struct ImageReader {
     files: Files,
     documents: usize,
 }
@@ -66,7 +66,7 @@ struct Reader {
 impl Image {
     /// Reads the only image of `files`, or else the one that is called `REPOSITORY:TAG`.
     pub(super) fn read(files: Files, name: &str) -> Result<Self, ExitError> {
-        let mut reader = Reader {
+        let mut reader = ImageReader {
             files,
             documents: 0,
         };
@@ -142,7 +142,7 @@ impl Image {
     }
 }
 
-impl Reader {
+impl ImageReader {
     fn parse<T: DeserializeOwned>(
         &mut self,
         blob: &SpooledFile,

@@ -19,7 +19,7 @@ use dfnode_cluster::shares::{
 };
 use dfnode_content::Selection;
 use dfnode_content::share::Tree;
-use dfnode_source::share::{Address, Key, Name};
+use dfnode_source::share::{DigestAddress, Key, Name};
 
 use self::file_offer::{ShareUploader, unreadable};
 pub(super) use self::image::warn_of_namesakes;
@@ -170,7 +170,7 @@ async fn check_name(
 async fn report(
     steer: &DaemonClient,
     args: &ShareArgs,
-    address: Address,
+    address: DigestAddress,
     id: u32,
     is_fragile: bool,
 ) -> Result<Exit, ExitError> {

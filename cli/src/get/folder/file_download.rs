@@ -11,7 +11,7 @@ use dfnode_content::download_stamp::Stamp;
 use dfnode_content::moved;
 use dfnode_content::safe_output_path::Destination;
 use dfnode_node::get::{Fetch, SourcePolicy};
-use dfnode_node::ops::RenewAccess;
+use dfnode_node::ops::RenewHubAccess;
 use dfnode_tracker::TaskId;
 
 use super::listed_files;
@@ -19,10 +19,10 @@ use super::plan::{Item, Plan, lasting_name};
 use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
 use crate::get::output::hold;
-use crate::get::output::up_to_date::{ExpectedContent, OutputPaths, has_links};
+use crate::get::output::up_to_date::{ExpectedContent, PlannedOutputs, has_links};
 use crate::get::output::up_to_date_check::UpToDateCheck;
 use crate::get::packs::ReadyFile;
-use crate::get::progress::Progress;
+use crate::get::progress::ProgressDisplay;
 use crate::get::report::Report;
 use crate::get::request::preparer::is_hub_branch;
 use crate::get::session::{Session, unwritable};
@@ -52,7 +52,7 @@ pub(in crate::get) async fn fetch<'a>(
     plan: &Plan,
     file: ReadyFile<'a>,
     keeps_files: bool,
-    progress: Progress,
+    progress: ProgressDisplay,
 ) -> (&'a Path, Report, Result<Exit, ExitError>) {
     let (path, item, slice) = file;
     let path = path.as_path();
@@ -100,7 +100,7 @@ async fn renew_access(shared: &CommandContext, plan: &Plan, item: &Item) {
     let Ok(opened) = shared.preparer.open(request).await else {
         return;
     };
-    let node_request = RenewAccess {
+    let node_request = RenewHubAccess {
         request: opened.request.clone(),
     };
     if !matches!(
@@ -172,9 +172,10 @@ impl<'a> ListedItem<'a> {
         Some(wanted.with_stamp(entry.version().map(|version| Stamp { url, version })))
     }
 
-    fn places(&self) -> &OutputPaths {
+    fn places(&self) -> &PlannedOutputs {
         let plan = self.plan;
-        plan.places.get_or_init(|| OutputPaths::new(plan.paths()))
+        plan.places
+            .get_or_init(|| PlannedOutputs::new(plan.paths()))
     }
 
     async fn update(

@@ -2,9 +2,9 @@
 
 use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::{Selection, SourceAccess, file_urls};
+use dfnode_content::{Selection, SourceAccessor, file_urls};
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_node::ops::{Inspect, Inspection, ListFolder, Page, Recall, StaleResolution};
+use dfnode_node::ops::{InspectFile, Inspection, ListFolder, Page, ResolveStale, StaleResolution};
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::{Pause, Redacted};
@@ -20,7 +20,7 @@ use crate::print;
 use crate::value_parsers::helper_of;
 
 /// A command's access to one folder.
-pub(in crate::get) struct Listing<'a> {
+pub(in crate::get) struct FolderLister<'a> {
     pub(in crate::get) shared: &'a CommandContext,
     /// The request for the folder.
     pub(in crate::get) base: &'a Fetch,
@@ -33,7 +33,7 @@ pub(in crate::get) struct Listing<'a> {
     pub(in crate::get) meaning: Option<StaleResolution>,
 }
 
-impl SourceAccess for Listing<'_> {
+impl SourceAccessor for FolderLister<'_> {
     type Error = ExitError;
 
     fn failed(&self, _: String, error: GetError) -> ExitError {
@@ -90,7 +90,7 @@ impl SourceAccess for Listing<'_> {
     }
 }
 
-impl Listing<'_> {
+impl FolderLister<'_> {
     async fn local_page(&mut self, url: Url) -> Result<Page, ExitError> {
         let top = self.base.url.clone();
         let list = move || {
@@ -114,7 +114,7 @@ pub(in crate::get) async fn recall(
     selection: &Selection,
 ) -> Option<(Page, StaleResolution)> {
     let opened = shared.preparer.open(request.clone()).await.ok()?;
-    let node_request = Recall {
+    let node_request = ResolveStale {
         request: opened.request.clone(),
         filters: selection.filters(),
     };
@@ -133,7 +133,7 @@ pub(in crate::get) async fn inspect(
     if opened.request.descriptor().is_some() {
         return Ok(None);
     }
-    let node_request = Inspect {
+    let node_request = InspectFile {
         request: opened.request.clone(),
     };
     let reply = Box::pin(shared.finder.lock().await.run(&node_request)).await?;

@@ -10,7 +10,7 @@ use anyhow::{Context as _, anyhow};
 use dfnode_content::Selection;
 use dfnode_content::hub_cache::Snapshot;
 use dfnode_node::ambient::Clock;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use url::Url;
@@ -24,7 +24,7 @@ use crate::exit::{Exit, ExitError};
 use crate::get::context::{CommandContext, options};
 use crate::get::output::{default_name, is_stdout, remove_strays};
 use crate::get::packs::FileQueue;
-use crate::get::progress::Progress;
+use crate::get::progress::ProgressDisplay;
 use crate::get::report::Report;
 use crate::get::request;
 use crate::interrupt::{interrupted, interruptible};
@@ -62,13 +62,13 @@ pub(crate) fn is_batch(args: &GetArgs) -> bool {
 
 /// What all rounds of a command have in common.
 #[derive(Clone, Copy)]
-struct Batch<'a> {
+struct BatchContext<'a> {
     shared: &'a CommandContext,
     dfget: &'a DfgetOptions,
     urls: &'a [Url],
     /// The time limit of each further listing.
     limit: Duration,
-    progress: &'a Progress,
+    progress: &'a ProgressDisplay,
     /// The number of files that are downloaded side by side.
     at_once: usize,
 }
@@ -111,7 +111,7 @@ pub(crate) async fn command(args: &GetArgs, mut dfget: DfgetOptions) -> Result<E
     let (options, urls) = (options(args)?, urls(args)?);
     if let [url] = &urls[..]
         && args.folder.input.is_some()
-        && Address::of(url).is_some_and(|it| it.is_folder)
+        && DigestAddress::of(url).is_some_and(|it| it.is_folder)
     {
         // The list keeps a secret address off the command line.
         let mut args = Box::new(args.clone());
@@ -120,7 +120,7 @@ pub(crate) async fn command(args: &GetArgs, mut dfget: DfgetOptions) -> Result<E
     }
     request::check_one_store(&args.store, &urls)?;
     let shared = CommandContext::new(&args.store, &args.node, &options)?;
-    let mut progress = Progress::default();
+    let mut progress = ProgressDisplay::default();
     let work = run(&shared, args, &options, &urls, &dfget, &mut progress);
     let outcome = interruptible(&shared.stop, work).await;
     shared
@@ -164,7 +164,7 @@ async fn run(
     options: &GetOptions,
     urls: &[Url],
     dfget: &DfgetOptions,
-    progress: &mut Progress,
+    progress: &mut ProgressDisplay,
 ) -> Result<Exit, ExitError> {
     let started = Clock::now();
     let may_stream = !args.folder.dry_run && dfget.max_files.is_none();
@@ -217,14 +217,14 @@ async fn run(
         .hub_cache
         .then(|| default_name::of_folder(&urls[0]));
     let label = model.as_ref().unwrap_or(&plan.folder);
-    *progress = Progress::new(options.quiet == Some(true) || is_json, &urls[0], label);
+    *progress = ProgressDisplay::new(options.quiet == Some(true) || is_json, &urls[0], label);
     let at_once = args
         .folder
         .parallel
         .map_or(FILES_AT_ONCE, |count| count.get().into());
     let beginning = Box::pin(progress_report::begin(shared, &mut plan));
     shared.stop.run_until_cancelled(beginning).await;
-    let batch = Batch {
+    let batch = BatchContext {
         shared,
         dfget,
         urls,
@@ -347,11 +347,11 @@ impl BatchTotals {
     /// Downloads the files of `plan`, and lists each further round of its folder meanwhile.
     async fn download_rounds(
         &mut self,
-        batch: Batch<'_>,
+        batch: BatchContext<'_>,
         plan: &mut Plan,
         rest: &mut Option<RemainingPages<'_>>,
     ) -> Result<(), ExitError> {
-        let Batch { shared, urls, .. } = batch;
+        let BatchContext { shared, urls, .. } = batch;
         let mut tidied = BTreeSet::new();
         loop {
             let tidying = shared
@@ -400,8 +400,8 @@ impl BatchTotals {
         }
     }
 
-    async fn download(&mut self, batch: Batch<'_>, plan: &Plan) -> Result<(), ExitError> {
-        let Batch {
+    async fn download(&mut self, batch: BatchContext<'_>, plan: &Plan) -> Result<(), ExitError> {
+        let BatchContext {
             shared,
             progress,
             at_once,

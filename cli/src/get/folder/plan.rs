@@ -17,14 +17,14 @@ use dfnode_source::{Redacted, file_names, is_web};
 use dfnode_tracker::{Selector, TaskId};
 use url::Url;
 
-use super::listing::Listing;
+use super::listing::FolderLister;
 use super::paging::RemainingPages;
 use super::{hub_tree, listed_files};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
 use crate::get::output::default_name;
-use crate::get::output::up_to_date::OutputPaths;
+use crate::get::output::up_to_date::PlannedOutputs;
 use crate::get::request;
 
 /// A file to download.
@@ -61,7 +61,7 @@ pub(in crate::get) struct Plan {
     /// The folder that messages name to the user.
     pub(in crate::get) folder: PathBuf,
     /// Where the items really lie. It is filled when a link in the output is met.
-    pub(in crate::get) places: OnceLock<OutputPaths>,
+    pub(in crate::get) places: OnceLock<PlannedOutputs>,
     /// Whether these are only some files of a long listing.
     pub(in crate::get) is_round: bool,
 }
@@ -469,7 +469,7 @@ impl Plan {
         rounds: Option<&mut PagedListing<'_>>,
         output: &Path,
     ) -> Result<ResolvedFiles, ExitError> {
-        let mut listing = Listing {
+        let mut listing = FolderLister {
             shared,
             base,
             selection: wanted,

@@ -14,7 +14,7 @@ use dfnode_daemon::node_config::{
     apply_live, is_folder_in_use, is_folder_unusable, make_folder, node_config, parent_config,
     start_options, start_proxy_at,
 };
-use dfnode_daemon::worker_threads::Threads;
+use dfnode_daemon::worker_threads::NodeRuntime;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::parent::{ParentConfig, is_about_a_parent};
@@ -61,8 +61,8 @@ const ALONE_IN_STEP: &str = "downloading without peers: the hosts of a Slurm ste
 
 /// An in-process node. It has its own runtime, because `get` is otherwise single-threaded.
 #[derive(Debug)]
-pub(crate) struct Embedded {
-    threads: Threads,
+pub(crate) struct EmbeddedNode {
+    threads: NodeRuntime,
     handle: Handle,
     /// Yields whether the node has stopped in order to start again with a new identity.
     stopped: JoinHandle<bool>,
@@ -161,7 +161,7 @@ impl EmbeddedConfig {
     }
 }
 
-impl Embedded {
+impl EmbeddedNode {
     /// Starts a node for one download, configured like `dfnode run`. It runs alone if no cluster is configured, and
     /// picks another port if its own is in use.
     pub(in crate::get) async fn start(args: &EmbeddedArgs) -> Result<Self, EmbeddedError> {
@@ -252,7 +252,7 @@ impl Embedded {
         if !places.is_empty() {
             options.join_patience = START_SPREAD;
         }
-        let threads = Threads::of_node().map_err(ExitError::from)?;
+        let threads = NodeRuntime::of_node().map_err(ExitError::from)?;
         refuse_folder_of_service(&settings)?;
         let started = threads
             .spawn(Node::start_with(config.clone(), options))

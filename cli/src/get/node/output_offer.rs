@@ -14,24 +14,24 @@ use dfnode_node::ops::{OfferOutput, Principal};
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::share::is_share;
 use dfnode_source::{check_scheme, is_web};
-use dfnode_store::outside::Descriptor;
+use dfnode_store::outside::UntrustedFd;
 use rustix::fs::{Mode, OFlags, open};
 
-use super::NodeRequest;
+use super::NodeCall;
 use crate::get::context::CommandContext;
 
 /// A smaller output is not worth a descriptor and two requests to its source.
 const MIN_OUTPUT_BYTES: u64 = 1024 * 1024;
 
 /// Finds the node. The offer itself comes afterwards, so that other files need not wait for the hashing.
-struct FindNode(Fetch);
+struct ConnectCall(Fetch);
 
 enum NodeConnection {
     InProcess(Handle, Caller),
     OverSocket(Client),
 }
 
-impl NodeRequest for FindNode {
+impl NodeCall for ConnectCall {
     type Reply = NodeConnection;
 
     fn request(&self) -> &Fetch {
@@ -84,9 +84,9 @@ async fn offer(
 ) -> Option<bool> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = File::from(open(path, flags, Mode::empty()).ok()?);
-    let duplicate = || Some(Descriptor::from(OwnedFd::from(file.try_clone().ok()?)));
+    let duplicate = || Some(UntrustedFd::from(OwnedFd::from(file.try_clone().ok()?)));
     // A request with a descriptor goes to no node that another user may have planted.
-    let node_request = FindNode(request.clone().with_descriptor(duplicate()?, None));
+    let node_request = ConnectCall(request.clone().with_descriptor(duplicate()?, None));
     let node = shared.finder.lock().await.run(&node_request).await.ok()?;
     drop(node_request);
     let mut offer = OfferOutput {

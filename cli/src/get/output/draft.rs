@@ -21,10 +21,10 @@ use tokio_util::sync::CancellationToken;
 use super::common::{QUICK_BYTES, folder_of};
 use super::copy::copy;
 use super::hidden_temp_files::{self, HiddenName};
-use super::in_place_file::FinalName;
-use super::interrupted_draft::Leftover;
+use super::in_place_file::InPlaceFileGuard;
+use super::interrupted_draft::InterruptedDraft;
 use super::overwrite_check;
-use super::pipe_reader::{PipeReader, ended_early};
+use super::pipe_reader::{PipeFromNode, ended_early};
 use super::writeback::Writeback;
 
 /// Preallocation does not pay off for a new file below this size.
@@ -52,7 +52,7 @@ pub(in crate::get) struct Draft {
     location: DraftLocation,
     source: CacheFile,
     /// Set if the node sends the data through a pipe.
-    pipe_reader: Option<PipeReader>,
+    pipe_reader: Option<PipeFromNode>,
     part: (u64, u64),
     /// The number of bytes written.
     length: u64,
@@ -81,7 +81,7 @@ enum DraftLocation {
     Nameless,
     Beside(HiddenName),
     /// A new file under the output's own name, because the file system cannot give it a name later.
-    Final(FinalName),
+    Final(InPlaceFileGuard),
     /// The existing output file, which cannot be replaced and is overwritten in place.
     Old,
 }
@@ -98,7 +98,7 @@ impl Draft {
         started: &Started,
         part: (u64, u64),
         stamp: Option<Stamp>,
-        leftover: Option<Leftover>,
+        leftover: Option<InterruptedDraft>,
         may_truncate: bool,
     ) -> io::Result<Self> {
         let (can, is_pipe) = (FsCapabilities::of(folder_of(path)), started.file.is_pipe());
@@ -111,7 +111,7 @@ impl Draft {
             file,
             location,
             source: started.file.clone(),
-            pipe_reader: PipeReader::of(&started.file, part.0),
+            pipe_reader: PipeFromNode::of(&started.file, part.0),
             part,
             length: 0,
             is_deferred: false,
@@ -124,7 +124,7 @@ impl Draft {
             offered: None,
             is_resumed: false,
         };
-        if let Some(Leftover { file, name }) = leftover.filter(|it| it.suits(started))
+        if let Some(InterruptedDraft { file, name }) = leftover.filter(|it| it.suits(started))
             && overwrite_check::copy_permissions(&file, path).is_ok()
         {
             let mut draft = begin((file, DraftLocation::Beside(name)));
@@ -206,11 +206,11 @@ impl Draft {
         self.offered.is_some() && matches!(self.location, DraftLocation::Beside(_))
     }
 
-    pub(super) fn into_leftover(self) -> Option<Leftover> {
+    pub(super) fn into_leftover(self) -> Option<InterruptedDraft> {
         let DraftLocation::Beside(name) = self.location else {
             return None;
         };
-        Some(Leftover {
+        Some(InterruptedDraft {
             file: self.file,
             name,
         })
@@ -433,7 +433,10 @@ fn create(path: &Path, can: FsCapabilities) -> io::Result<(File, DraftLocation)>
         hidden_temp_files::create(path).map(|(file, name)| (file, DraftLocation::Beside(name)))
     } else {
         let (file, name) = hidden_temp_files::create_at(path)?;
-        Ok((file, DraftLocation::Final(FinalName::new(name, path))))
+        Ok((
+            file,
+            DraftLocation::Final(InPlaceFileGuard::new(name, path)),
+        ))
     }
 }
 

@@ -11,7 +11,7 @@ use dfnode_content::overwrite_check;
 use dfnode_node::ambient;
 
 use super::common::folder_of;
-use super::interrupted_draft::Leftover;
+use super::interrupted_draft::InterruptedDraft;
 
 /// How a draft's name ends, after its random digits.
 const ENDING: &str = ".dfnode-part";
@@ -68,7 +68,7 @@ pub(super) fn create_at(path: &Path) -> io::Result<(File, HiddenName)> {
 
 /// Removes the drafts that killed writers of `path` have left, except for one in which a download may go on. The caller
 /// has its lock.
-pub(super) fn remove_drafts(path: &Path) -> Option<Leftover> {
+pub(super) fn remove_drafts(path: &Path) -> Option<InterruptedDraft> {
     let stem = stem_of(path);
     let is_draft = |name: &str| stem_of_draft(name) == Some(stem.as_str());
     let entries = fs::read_dir(folder_of(path)).ok()?.flatten();
@@ -79,7 +79,7 @@ pub(super) fn remove_drafts(path: &Path) -> Option<Leftover> {
         if let (draft, Ok(found)) = (entry.path(), entry.metadata())
             && overwrite_check::is_of_a_writer(&draft, &found)
         {
-            leftover = leftover.or_else(|| Leftover::claim(&draft, path));
+            leftover = leftover.or_else(|| InterruptedDraft::claim(&draft, path));
             // A draft that stays costs only space.
             let _ = fs::remove_file(draft);
         }

@@ -7,14 +7,14 @@ use super::hidden_temp_files::HiddenName;
 
 /// The name of such a file. Dropping it removes the file, unless another writer has come further in it.
 #[derive(Debug)]
-pub(super) struct FinalName {
+pub(super) struct InPlaceFileGuard {
     name: Option<HiddenName>,
     path: PathBuf,
     /// The greatest length that this writer may have given the file.
     most: u64,
 }
 
-impl FinalName {
+impl InPlaceFileGuard {
     pub(super) fn new(name: HiddenName, path: &Path) -> Self {
         Self {
             name: Some(name),
@@ -36,7 +36,7 @@ impl FinalName {
     }
 }
 
-impl Drop for FinalName {
+impl Drop for InPlaceFileGuard {
     fn drop(&mut self) {
         if self.name.is_some()
             && fs::symlink_metadata(&self.path).is_ok_and(|it| it.len() > self.most)

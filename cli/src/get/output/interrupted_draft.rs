@@ -16,12 +16,12 @@ use super::lock::MAX_UNLOCKED_BYTES;
 
 /// An open draft with a hidden name. Dropping it removes the file.
 #[derive(Debug)]
-pub(in crate::get) struct Leftover {
+pub(in crate::get) struct InterruptedDraft {
     pub(super) file: File,
     pub(super) name: HiddenName,
 }
 
-impl Leftover {
+impl InterruptedDraft {
     /// Takes over a draft that a killed writer of `output` has left, if it is this user's own. On a network file system
     /// that writer could still be alive. So could that of a small draft, who needs no lock.
     pub(super) fn claim(draft: &Path, output: &Path) -> Option<Self> {

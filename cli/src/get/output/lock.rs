@@ -25,7 +25,7 @@ use tokio::task::AbortHandle;
 
 use super::common::folder_of;
 use super::hidden_temp_files;
-use super::interrupted_draft::Leftover;
+use super::interrupted_draft::InterruptedDraft;
 
 /// Up to this length, a lock costs more than a second writer's draft.
 pub(super) const MAX_UNLOCKED_BYTES: u64 = 64 * 1024;
@@ -53,7 +53,7 @@ pub(in crate::get) struct Lock {
     file: Arc<File>,
     heartbeat: AbortHandle,
     /// The draft of the dead writer from which it was taken over.
-    pub(in crate::get) leftover: Option<Leftover>,
+    pub(in crate::get) leftover: Option<InterruptedDraft>,
     /// Whether the file stays, so that the next writer looks for a draft.
     stays: bool,
 }
@@ -77,7 +77,7 @@ pub(in crate::get) struct Waiter {
     last_seen: Option<((u64, i64, i64), Now)>,
     /// What the last writer has said of its finished output.
     pub(in crate::get) mark: Option<StampHash>,
-    leftover: Option<Leftover>,
+    leftover: Option<InterruptedDraft>,
 }
 
 impl Waiter {
@@ -202,7 +202,7 @@ impl Waiter {
     }
 
     /// The drafts go first, so that none stays if this process is killed too.
-    fn remove(&self) -> (Option<bool>, Option<Leftover>) {
+    fn remove(&self) -> (Option<bool>, Option<InterruptedDraft>) {
         let leftover = hidden_temp_files::remove_drafts(&self.output);
         match fs::remove_file(self.path()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => (None, None),
@@ -234,7 +234,7 @@ impl Lock {
     }
 
     /// Leaves `draft` to the next writer, as a killed one does.
-    pub(in crate::get) fn abandon(mut self, draft: Leftover) {
+    pub(in crate::get) fn abandon(mut self, draft: InterruptedDraft) {
         draft.name.keep();
         self.stays = true;
     }
@@ -346,7 +346,7 @@ mod tests {
         let out = folder.path().join("out");
         let count = || fs::read_dir(folder.path()).unwrap().count();
         let (file, name) = hidden_temp_files::create(&out).unwrap();
-        take(&mut Waiter::new(&out)).abandon(Leftover { file, name });
+        take(&mut Waiter::new(&out)).abandon(InterruptedDraft { file, name });
         assert_eq!(count(), 2);
         drop(take(&mut Waiter::new(&out)));
         assert_eq!(count(), 0);

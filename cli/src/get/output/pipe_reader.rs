@@ -17,12 +17,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The read end of a pipe and its offset in the content.
 #[derive(Debug)]
-pub(in crate::get) struct PipeReader {
+pub(in crate::get) struct PipeFromNode {
     pipe: CacheFile,
     at: u64,
 }
 
-impl PipeReader {
+impl PipeFromNode {
     /// Returns a reader if `file` is a pipe. The pipe starts at byte `first` of the content.
     pub(in crate::get) fn of(file: &CacheFile, first: u64) -> Option<Self> {
         file.is_pipe().then(|| Self {

@@ -11,7 +11,7 @@ use dfnode_tracker::VersionId;
 use tokio_util::sync::CancellationToken;
 
 use super::common::check;
-use super::pipe_reader::{PipeReader, ended_early};
+use super::pipe_reader::{PipeFromNode, ended_early};
 
 /// Bytes written at a time.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -45,7 +45,7 @@ pub(super) struct Stream {
     /// The length of the whole content, if known.
     length: Option<u64>,
     /// Set if the node sends the data through a pipe.
-    pipe_reader: Option<PipeReader>,
+    pipe_reader: Option<PipeFromNode>,
 }
 
 impl Stream {
@@ -95,7 +95,7 @@ impl Stream {
         // A written block may have turned out to be corrupt, or another node may have different data.
         self.replayed = self.has_begun().then(blake3::Hasher::new);
         self.source = Some((started.file.clone(), started.version));
-        self.pipe_reader = PipeReader::of(&started.file, self.first);
+        self.pipe_reader = PipeFromNode::of(&started.file, self.first);
         true
     }
 

@@ -31,14 +31,14 @@ const SHA1_DIGITS: usize = 40;
 pub(in crate::get) struct ExpectedContent {
     /// The listed length. A store may unpack an object on the way, so a stamp counts with any other too.
     length: Option<u64>,
-    digest: Option<Digest>,
+    digest: Option<ExpectedDigest>,
     stamp: Option<Stamp>,
     /// The inode and the time of change of the last file that had another digest.
     rejected: Option<(u64, i64, i64)>,
 }
 
 #[derive(Debug, Clone)]
-enum Digest {
+enum ExpectedDigest {
     /// Git's digest, or the SHA-256 of a file in LFS.
     Hub(String),
     Plain(Checksum),
@@ -48,7 +48,7 @@ impl ExpectedContent {
     pub(in crate::get) fn of_hub(entry: &Entry) -> Self {
         Self {
             length: entry.length,
-            digest: entry.tag.clone().map(Digest::Hub),
+            digest: entry.tag.clone().map(ExpectedDigest::Hub),
             ..Self::default()
         }
     }
@@ -61,14 +61,14 @@ impl ExpectedContent {
             length: entry.length,
             digest: md5
                 .filter(|it| it.algorithm == Algorithm::Md5)
-                .map(Digest::Plain),
+                .map(ExpectedDigest::Plain),
             ..Self::default()
         }
     }
 
     pub(in crate::get) fn of_checksum(checksum: Checksum) -> Self {
         Self {
-            digest: Some(Digest::Plain(checksum)),
+            digest: Some(ExpectedDigest::Plain(checksum)),
             ..Self::default()
         }
     }
@@ -80,7 +80,7 @@ impl ExpectedContent {
 
     /// Whether the file is read every time. Older releases saved and stamped a hub's files in git unchecked.
     pub(in crate::get) fn is_always_read(&self) -> bool {
-        matches!(&self.digest, Some(Digest::Hub(it)) if it.len() == SHA1_DIGITS)
+        matches!(&self.digest, Some(ExpectedDigest::Hub(it)) if it.len() == SHA1_DIGITS)
             && self.length.is_some_and(|it| it <= MAX_GIT_BYTES)
     }
 
@@ -106,7 +106,7 @@ impl ExpectedContent {
             return false;
         };
         let has_length = self.length.is_none_or(|it| it == found.len());
-        if !has_length && matches!(self.digest, Some(Digest::Hub(_))) {
+        if !has_length && matches!(self.digest, Some(ExpectedDigest::Hub(_))) {
             return false;
         }
         if self.length == Some(0) {
@@ -155,7 +155,7 @@ impl ExpectedContent {
     }
 }
 
-impl Digest {
+impl ExpectedDigest {
     fn is_of(&self, file: &File, length: u64, stop: &CancellationToken) -> bool {
         let digest = match self {
             Self::Plain(checksum) => return checksum.verify(file, length, stop).is_ok(),
@@ -210,9 +210,9 @@ fn is_reached_directly(destination: &Destination, found: &Metadata) -> bool {
 
 /// The files of a command, by their paths without links to folders.
 #[derive(Debug)]
-pub(in crate::get) struct OutputPaths(BTreeMap<PathBuf, Vec<(Url, Option<String>)>>);
+pub(in crate::get) struct PlannedOutputs(BTreeMap<PathBuf, Vec<(Url, Option<String>)>>);
 
-impl OutputPaths {
+impl PlannedOutputs {
     pub(in crate::get) fn new<'a>(files: impl Iterator<Item = (PathBuf, &'a Entry)>) -> Self {
         let mut places = BTreeMap::<_, Vec<_>>::new();
         for (place, entry) in files.filter_map(|(path, entry)| Some((place_of(&path)?, entry))) {
@@ -327,7 +327,7 @@ mod tests {
         symlink("b", &a).unwrap();
         for (tag, will_change) in [("1", false), ("2", true)] {
             let entries = [entry("a", "1"), entry("b", tag)];
-            let places = OutputPaths::new([a.clone(), b.clone()].into_iter().zip(&entries));
+            let places = PlannedOutputs::new([a.clone(), b.clone()].into_iter().zip(&entries));
             assert_eq!(places.will_change(&a, &entries[0]), will_change);
             assert!(!places.will_change(&b, &entries[1]));
         }

@@ -10,12 +10,12 @@ use dfnode_node::get::CacheFile;
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio_util::sync::CancellationToken;
 
-use crate::get::output::PipeReader;
+use crate::get::output::PipeFromNode;
 
 /// A pipe, and the file in memory that receives its bytes.
 #[derive(Debug)]
 pub(in crate::get) struct PipedPack {
-    pipe: PipeReader,
+    pipe: PipeFromNode,
     memory: Arc<File>,
     /// How many bytes have arrived.
     pub(in crate::get) length: u64,
@@ -24,7 +24,7 @@ pub(in crate::get) struct PipedPack {
 impl PipedPack {
     /// If `file` is a pipe, puts the file in memory in its place.
     pub(in crate::get) fn replace(file: &mut CacheFile) -> io::Result<Option<Self>> {
-        let Some(pipe) = PipeReader::of(file, 0) else {
+        let Some(pipe) = PipeFromNode::of(file, 0) else {
             return Ok(None);
         };
         let memory = Arc::new(File::from(memfd_create("pack", MemfdFlags::CLOEXEC)?));

@@ -6,13 +6,16 @@ use dfnode_source::hubs::HubPath;
 use url::Url;
 
 use super::preparer::{ReadyRequest, RequestPreparer};
-use crate::args::{EmbeddedArgs, GetOptions, JobArgs};
+use crate::args::{EmbeddedArgs, GetOptions, StartJobArgs};
 use crate::client::DaemonClient;
 use crate::exit::ExitError;
 use crate::get::context::{CommandContext, over_file};
 
 /// Returns the request for each URL, with this user's credential.
-pub(crate) async fn for_job(job: &JobArgs, urls: Vec<Url>) -> Result<Vec<ReadyRequest>, ExitError> {
+pub(crate) async fn for_job(
+    job: &StartJobArgs,
+    urls: Vec<Url>,
+) -> Result<Vec<ReadyRequest>, ExitError> {
     super::check_one_store(&job.store, &urls)?;
     let given = GetOptions {
         instance_metadata: job.instance_metadata.then_some(true),

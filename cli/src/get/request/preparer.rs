@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::file_urls;
-use dfnode_credentials::{Environment, Login, Options};
+use dfnode_credentials::{Login, LookupContext, Options};
 use dfnode_node::get::{Auth, Fetch, GetError, Role, SourcePolicy};
 use dfnode_node::ops::{ShowReason, ShowUpstreamHub};
 use dfnode_source::caller_source::FILE_SCHEME;
@@ -36,7 +36,7 @@ pub(crate) struct RequestPreparer {
     config: Option<PathBuf>,
     /// Further roots for the services that issue credentials.
     cacert: Option<Vec<u8>>,
-    environment: OnceCell<Environment>,
+    environment: OnceCell<LookupContext>,
     logins: Mutex<BTreeMap<String, Option<Arc<Login>>>>,
 }
 
@@ -66,7 +66,7 @@ impl RequestPreparer {
     }
 
     /// This process's variables, with the routes that an embedded node would have.
-    pub(in crate::get) async fn environment(&self) -> Result<&Environment, ExitError> {
+    pub(in crate::get) async fn environment(&self) -> Result<&LookupContext, ExitError> {
         let make = async || {
             let config = self
                 .config
@@ -74,7 +74,7 @@ impl RequestPreparer {
                 .flat_map(|file| ["--config".into(), file.into()]);
             let settings = Settings::of_run(config.chain(["--data=/".into()]).collect())?;
             let roots = self.cacert.iter().cloned().collect();
-            Ok(Environment::of_process(
+            Ok(LookupContext::of_process(
                 routes(&settings, Role::Embedded)?,
                 roots,
             ))

@@ -16,7 +16,7 @@ use crate::exit::{Exit, ExitError};
 use crate::get::checksums::file::{MAX_SUMS_BYTES, find};
 use crate::get::checksums::location::{self, ChecksumLocation};
 use crate::get::node::DownloadError;
-use crate::get::output::PipeReader;
+use crate::get::output::PipeFromNode;
 use crate::get::output::default_name::unescape;
 use crate::get::retry::RetryBudget;
 
@@ -94,7 +94,7 @@ impl Session<'_> {
             };
             match event {
                 Ok(GetEvent::Started(started)) => {
-                    piped = PipeReader::of(&started.file, 0).map(|pipe| (pipe, Vec::<u8>::new()));
+                    piped = PipeFromNode::of(&started.file, 0).map(|pipe| (pipe, Vec::<u8>::new()));
                     file = Some(started.file);
                 }
                 Ok(GetEvent::Restarted) => file = None,

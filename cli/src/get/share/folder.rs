@@ -10,10 +10,10 @@ use std::time::Duration;
 use anyhow::anyhow;
 use dfnode_content::Selection;
 use dfnode_content::safe_output_path::Destination;
-use dfnode_content::share::{File, InnerPath, List, MAX_LIST_BYTES, OutputFolder, on_disk};
+use dfnode_content::share::{File, FileOrSubfolder, List, MAX_LIST_BYTES, OutputFolder, on_disk};
 use dfnode_node::ambient::Clock;
 use dfnode_node::get::{Fetch, GetError};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::{sleep, timeout};
 
@@ -23,7 +23,7 @@ use crate::get::context::{CommandContext, options};
 use crate::get::file::{ignore_broken_pipe, print_report};
 use crate::get::folder::dry_run::print_files;
 use crate::get::output::{Output, hold, is_stdout};
-use crate::get::progress::Progress;
+use crate::get::progress::ProgressDisplay;
 use crate::get::report::Report;
 use crate::get::request;
 use crate::get::session::{self, Session, exit_of};
@@ -42,9 +42,9 @@ struct VersionDownload<'a> {
     shared: &'a CommandContext,
     args: &'a GetArgs,
     template: Fetch,
-    address: Address,
+    address: DigestAddress,
     inside: &'a Path,
-    progress: &'a Progress,
+    progress: &'a ProgressDisplay,
     report: &'a mut Report,
 }
 
@@ -52,9 +52,9 @@ struct VersionDownload<'a> {
 pub(super) async fn download(
     args: &GetArgs,
     destination: &Destination,
-    address: Address,
+    address: DigestAddress,
     inside: &Path,
-    previous: Option<Address>,
+    previous: Option<DigestAddress>,
 ) -> Result<Exit, ExitError> {
     let (options, path, url) = (options(args)?, destination.path.clone(), address.url());
     if args.range.is_some() || args.checksum().is_some() || args.digest_from.is_some() {
@@ -67,7 +67,7 @@ pub(super) async fn download(
         Clock::now(),
     );
     let is_json = options.json == Some(true);
-    let mut progress = Progress::new(
+    let mut progress = ProgressDisplay::new(
         options.quiet == Some(true) || is_json || args.folder.dry_run,
         &url,
         &path,
@@ -120,9 +120,14 @@ async fn limited<T>(
 pub(super) async fn read_list(
     shared: &CommandContext,
     request: Fetch,
-    address: Address,
+    address: DigestAddress,
 ) -> Result<List, ExitError> {
-    let mut session = Session::new(shared, request.clone(), Path::new(""), Progress::default());
+    let mut session = Session::new(
+        shared,
+        request.clone(),
+        Path::new(""),
+        ProgressDisplay::default(),
+    );
     let bytes = session.read_small(request, MAX_LIST_BYTES).await?;
     let list = if bytes.len() as u64 > MAX_LIST_BYTES {
         Err("it is too long for a folder's list; for a file, leave out the last `/`".to_owned())
@@ -140,21 +145,21 @@ impl VersionDownload<'_> {
     async fn run(
         mut self,
         destination: &Destination,
-        previous: Option<Address>,
+        previous: Option<DigestAddress>,
     ) -> Result<Option<(usize, usize)>, ExitError> {
         let (path, request) = (&destination.path, self.request(self.address, previous));
         let list = read_list(self.shared, request, self.address).await?;
         let list = match list.inside(self.inside) {
-            Ok(InnerPath::Folder(_)) if is_stdout(path) => {
+            Ok(FileOrSubfolder::Folder(_)) if is_stdout(path) => {
                 return Err(ExitError::usage(
                     "this is a shared folder, so its output must be a folder",
                 ));
             }
-            Ok(InnerPath::Folder(below)) => {
+            Ok(FileOrSubfolder::Folder(below)) => {
                 drop(list);
                 below
             }
-            Ok(InnerPath::File(file)) => {
+            Ok(FileOrSubfolder::File(file)) => {
                 return self
                     .one_file(&list, &file, destination, previous)
                     .boxed()
@@ -203,8 +208,8 @@ impl VersionDownload<'_> {
         if let Some(previous) = previous {
             let reading = read_list(self.shared, self.request(previous, None), previous);
             earlier = reading.await.ok().map(|all| match all.inside(self.inside) {
-                Ok(InnerPath::Folder(below)) => below,
-                Ok(InnerPath::File(_)) | Err(_) => all,
+                Ok(FileOrSubfolder::Folder(below)) => below,
+                Ok(FileOrSubfolder::File(_)) | Err(_) => all,
             });
         }
         let bases = earlier.as_ref().or_else(|| target.present());
@@ -231,7 +236,7 @@ impl VersionDownload<'_> {
         list
     }
 
-    fn request(&self, address: Address, base: Option<Address>) -> Fetch {
+    fn request(&self, address: DigestAddress, base: Option<DigestAddress>) -> Fetch {
         let mut request = self.template.clone();
         request.url = address.url();
         request::after(request, base)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dfnode_base::backoff::Backoff;
 use dfnode_cluster::shares::{FindShare, ShareVersion};
-use dfnode_source::share::{Address, Target};
+use dfnode_source::share::{DigestAddress, Target};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::sleep;
 use url::Url;
@@ -29,9 +29,9 @@ struct Watcher<'a> {
     named: &'a SharePath,
     output: &'a Path,
     /// The version that the name meant last.
-    seen: Option<Address>,
+    seen: Option<DigestAddress>,
     /// The version in the output.
-    delivered: Option<Address>,
+    delivered: Option<DigestAddress>,
     /// Set if only the first owner's versions are taken.
     guard: Option<FirstOwner>,
 }
@@ -181,7 +181,7 @@ impl Watcher<'_> {
 }
 
 /// Runs the user's command until it ends or a signal comes. The version and its path reach it only as variables.
-async fn run_command(args: &GetArgs, address: Address, output: &Path) {
+async fn run_command(args: &GetArgs, address: DigestAddress, output: &Path) {
     let Some(script) = &args.share.exec else {
         return;
     };

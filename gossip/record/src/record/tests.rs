@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    MAX_VALUE_BYTES, Output, RecordHash, SecretKey, Signer as _, Spreader, UnsignedEntry, child_key,
+    HashHint, MAX_VALUE_BYTES, Output, SecretKey, Signer as _, Spreader, UnsignedEntry, child_key,
 };
 
 const ADMIN: SecretKey = SecretKey::from_bytes([1; 32]);
@@ -264,7 +264,7 @@ fn records_that_never_agree_stop_pulling() {
         while let Some(output) = spreaders[side].poll_output() {
             match output {
                 Output::Hint(_, hint) => {
-                    let hint = RecordHash::decode(&hint.encode()).unwrap();
+                    let hint = HashHint::decode(&hint.encode()).unwrap();
                     spreaders[1 - side].handle_hint(now, &records[1 - side], peers[side], hint);
                 }
                 Output::Pull(from, pull) => {
@@ -365,7 +365,10 @@ fn a_host_writes_only_its_own_expiring_shares() {
 fn jobs_and_shares_leave_the_operators_their_room() {
     let (mut record, value) = (guarded(), "1".repeat(MAX_VALUE_BYTES));
     let entry = |key: &str| draft(key, 1, Some(&value)).sign(&ADMIN);
-    for (kind, budget) in [("job", Budget::Jobs), ("share", Budget::Shares)] {
+    for (kind, budget) in [
+        ("job", BudgetCategory::Jobs),
+        ("share", BudgetCategory::Shares),
+    ] {
         let model = entry(&format!("{kind}/new"));
         let copy = |number| {
             let mut copy = Arc::clone(&model);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_source::{ContentName, is_web, secrets};
 use dfnode_tracker::{Selector, Signature, TaskId};
 use url::Url;
@@ -48,7 +48,7 @@ impl CredentialHash {
             .collect();
         let mut proofs = secrets(&request.url, &request.headers, request.auth());
         proofs.extend(unselecting_query(request.location(), &request.filter));
-        let of_share = Address::of(&request.url).filter(|address| address.key.is_some());
+        let of_share = DigestAddress::of(&request.url).filter(|address| address.key.is_some());
         proofs.extend(of_share.map(|address| (String::new(), address.to_string())));
         let proof = hash(&mut proofs, key);
         let choice = if choices.is_empty() {
@@ -182,7 +182,7 @@ fn unselecting_query(url: &Url, filter: &[String]) -> Vec<(String, String)> {
 
 /// The task that a request belongs to. With `owner`, the private task of that credential.
 pub fn task_of(request: &GetRequest, owner: Option<CredentialHash>) -> TaskId {
-    if let Some(address) = Address::of(&request.url) {
+    if let Some(address) = DigestAddress::of(&request.url) {
         return address.task();
     }
     if let Some(content) = &request.content {

@@ -1,7 +1,7 @@
 //! What the source's response about one caller means for that caller.
 
 use dfnode_gossip::Now;
-use dfnode_http::{AUTHORIZATION_TTL_SOURCE_DOWN, OutageTimeout};
+use dfnode_http::{AUTHORIZATION_TTL_SOURCE_DOWN, FallbackTimeout};
 use dfnode_source::is_web;
 use dfnode_tracker::{Meta, SourceFailure, VersionId};
 use tracing::debug;
@@ -82,7 +82,7 @@ impl Access {
         else {
             return false;
         };
-        let age = AUTHORIZATION_TTL_SOURCE_DOWN.saturating_sub(OutageTimeout::PATIENT.silence);
+        let age = AUTHORIZATION_TTL_SOURCE_DOWN.saturating_sub(FallbackTimeout::PATIENT.silence);
         applicant.credential.is_secret()
             && known.is_granted(now, version, applicant.credential, age)
     }

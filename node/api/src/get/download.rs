@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::result::{DownloadResult, ResultCollector};
-use super::{GetError, GetEvent, GetProgress, OutputSlot, WaitReasonCell};
+use super::{GetError, GetEvent, GetProgress, SharedOutputState, WaitReasonCell};
 
 /// A download under way: dropping it leaves the download, and what was verified stays in the cache.
 #[derive(Debug)]
@@ -33,12 +33,12 @@ pub struct DownloadSender {
 
 /// A look at a download, which does not keep it running.
 #[derive(Debug)]
-pub struct DownloadObserver {
+pub struct WeakDownloadHandle {
     shared: Weak<Shared>,
     wait_reason: WaitReasonCell,
 }
 
-impl DownloadObserver {
+impl WeakDownloadHandle {
     /// The facts so far, without a duration and an outcome. `None` once it has ended.
     pub fn so_far(&self) -> Option<DownloadResult> {
         let shared = self.shared.upgrade()?;
@@ -65,12 +65,12 @@ pub struct Gone;
 #[derive(Debug, Default)]
 struct Shared {
     wait_reason: WaitReasonCell,
-    output: OutputSlot,
+    output: SharedOutputState,
     /// Whether the node compares the whole file with a digest.
     has_digest: AtomicBool,
     /// Whether the source is read for this caller alone, because the cache has no room.
     lacks_space: AtomicBool,
-    /// See [`DownloadObserver::has_started`].
+    /// See [`WeakDownloadHandle::has_started`].
     has_started: AtomicBool,
     /// See [`Download::file_task`].
     file_task: OnceLock<TaskId>,
@@ -143,8 +143,8 @@ impl Download {
 
     /// Lets others follow a download whose [end](Self::on_end) is recorded.
     #[doc(hidden)]
-    pub fn watch(&self) -> DownloadObserver {
-        DownloadObserver {
+    pub fn watch(&self) -> WeakDownloadHandle {
+        WeakDownloadHandle {
             shared: Arc::downgrade(&self.shared),
             wait_reason: self.wait_reason(),
         }
@@ -210,7 +210,7 @@ impl Download {
 
     /// The state of an output that is written once.
     #[doc(hidden)]
-    pub fn output(&self) -> &OutputSlot {
+    pub fn output(&self) -> &SharedOutputState {
         &self.shared.output
     }
 
@@ -255,7 +255,7 @@ impl DownloadSender {
 
     /// The state of an output that is written once.
     #[doc(hidden)]
-    pub fn output(&self) -> &OutputSlot {
+    pub fn output(&self) -> &SharedOutputState {
         &self.shared.output
     }
 

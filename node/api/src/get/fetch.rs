@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
 use self::caller_source::SuppliedSource;
-use self::packing::Packing;
-use self::purpose::{DraftOffer, ProxyClient};
+use self::packing::RequestedPack;
+use self::purpose::{OutputDraftSupport, ProxyClient};
 use super::{Claim, GetRequest, SourcePolicy};
 use crate::access::task_of;
 
@@ -52,7 +52,7 @@ pub struct Fetch {
     #[serde(skip)]
     is_proved: bool,
     #[serde(skip)]
-    draft: DraftOffer,
+    draft: OutputDraftSupport,
     #[serde(skip)]
     proxied: Option<Box<ProxyClient>>,
     #[serde(skip)]
@@ -67,7 +67,7 @@ pub struct Fetch {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     version: Option<Box<VersionId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    packing: Option<Box<Packing>>,
+    packing: Option<Box<RequestedPack>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     batch: Option<u64>,
     #[serde(skip)]
@@ -237,7 +237,7 @@ impl From<GetRequest> for Fetch {
             is_preheat: false,
             is_unconfirmed: false,
             is_proved: false,
-            draft: DraftOffer::Impossible,
+            draft: OutputDraftSupport::Impossible,
             proxied: None,
             expected: None,
             supplied: None,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_source::{FirstResponse, PROBE_BYTES};
+use dfnode_source::{CallerSuppliedResponse, PROBE_BYTES};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -14,7 +14,7 @@ pub struct Claim {
     began: Instant,
     /// Whether the cluster has no other host.
     is_alone: bool,
-    response: FirstResponse,
+    response: CallerSuppliedResponse,
     ended: CancellationToken,
     _ends_on_drop: Arc<DropGuard>,
 }
@@ -35,7 +35,7 @@ impl Claim {
             lease,
             began,
             is_alone,
-            response: FirstResponse::default(),
+            response: CallerSuppliedResponse::default(),
             ended: ended.clone(),
             _ends_on_drop: Arc::new(ended.clone().drop_guard()),
         };
@@ -44,12 +44,12 @@ impl Claim {
 
     /// The place for the caller's response, if `lease` is the claim's own. The response is older than any other lease,
     /// and so must not be used for one.
-    pub fn response_for(&self, lease: u64) -> Option<FirstResponse> {
+    pub fn response_for(&self, lease: u64) -> Option<CallerSuppliedResponse> {
         (lease == self.lease).then(|| self.response.clone())
     }
 
     /// The place for the caller's response. Without one, the node makes the request.
-    pub const fn response(&self) -> &FirstResponse {
+    pub const fn response(&self) -> &CallerSuppliedResponse {
         &self.response
     }
 

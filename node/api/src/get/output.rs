@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::metrics::{Metric, Metrics};
-use dfnode_store::outside::{Descriptor, DraftPermit, Fallback, Placement};
+use dfnode_store::outside::{CopyReason, DraftPermit, PendingDraft, UntrustedFd};
 use parking_lot::Mutex;
 
 use super::download::merge_runs;
@@ -23,25 +23,25 @@ const OUTPUTS: Metric = Metric::new(
 
 /// What a download's session and its caller's connection share about the output.
 #[derive(Debug, Default)]
-pub struct OutputSlot(Mutex<OutputState>);
+pub struct SharedOutputState(Mutex<OutputState>);
 
 #[derive(Debug, Default)]
 struct OutputState {
     /// Whether the download has started. Only the first start invites the caller to offer a draft.
     has_started: bool,
     invitation: Option<DraftPermit>,
-    placement: Option<Placement>,
+    placement: Option<PendingDraft>,
     /// The final ranges in the draft.
     placed: Option<Vec<Range<u64>>>,
     /// Whether the caller has yet to learn them.
     is_answer_due: bool,
     /// Whether the caller could offer a draft. Only such downloads are counted.
     is_asked: bool,
-    outcome: Option<(Metrics, Result<(), Fallback>)>,
+    outcome: Option<(Metrics, Result<(), CopyReason>)>,
 }
 
 impl OutputState {
-    fn note(&mut self, new: Result<(), Fallback>) {
+    fn note(&mut self, new: Result<(), CopyReason>) {
         if let Some((_, outcome)) = &mut self.outcome {
             *outcome = new;
         }
@@ -66,19 +66,19 @@ impl OutputState {
 impl Drop for OutputState {
     fn drop(&mut self) {
         if let Some((metrics, outcome)) = self.outcome.as_ref().filter(|_| self.is_asked) {
-            let label = outcome.map_or_else(Fallback::label, |()| "written-once");
+            let label = outcome.map_or_else(CopyReason::label, |()| "written-once");
             metrics.add(OUTPUTS, &[("outcome", label)], 1);
         }
     }
 }
 
-impl OutputSlot {
+impl SharedOutputState {
     /// Sets whether the caller may offer a draft. It has an effect only before the first `Started`.
-    pub fn invite(&self, invitation: Option<Result<DraftPermit, Fallback>>, metrics: &Metrics) {
+    pub fn invite(&self, invitation: Option<Result<DraftPermit, CopyReason>>, metrics: &Metrics) {
         let mut state = self.0.lock();
         if let Some(invitation) = invitation.filter(|_| !state.has_started) {
             let why = invitation.as_ref().err().copied();
-            state.outcome = Some((metrics.clone(), Err(why.unwrap_or(Fallback::NotOffered))));
+            state.outcome = Some((metrics.clone(), Err(why.unwrap_or(CopyReason::NotOffered))));
             state.invitation = invitation.ok();
         }
     }
@@ -100,13 +100,13 @@ impl OutputSlot {
     }
 
     /// Handles the caller's offer. `draft` is `None` if its descriptor was not received.
-    pub fn offer(&self, draft: Option<Descriptor>) {
+    pub fn offer(&self, draft: Option<UntrustedFd>) {
         let mut state = self.0.lock();
         if let Some(invitation) = state.invitation.take() {
-            let draft = draft.ok_or(Fallback::TooMany);
+            let draft = draft.ok_or(CopyReason::TooMany);
             let placement = draft.and_then(|draft| invitation.accept(draft));
             let why = placement.as_ref().err().copied();
-            state.note(Err(why.unwrap_or(Fallback::Unfinished)));
+            state.note(Err(why.unwrap_or(CopyReason::Unfinished)));
             state.placement = placement.ok();
         }
         state.is_answer_due |= state.placement.is_none();
@@ -161,7 +161,7 @@ impl OutputSlot {
     }
 
     /// Handles the finished output. Returns once the node has no descriptor for writing it.
-    pub async fn keep(&self, output: Option<Descriptor>) {
+    pub async fn keep(&self, output: Option<UntrustedFd>) {
         let placement = self.0.lock().placement.take();
         if let Some((placement, output)) = placement.zip(output)
             && let Ok(outcome) = spawn_blocking(move || placement.keep(output)).await

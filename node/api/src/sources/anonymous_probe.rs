@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use dfnode_http::{AUTHORIZATION_TTL, OutageTimeout};
-use dfnode_source::hubs::{FileQuery, HubPath};
+use dfnode_http::{AUTHORIZATION_TTL, FallbackTimeout};
+use dfnode_source::hubs::{FileLookupOptions, HubPath};
 use dfnode_source::{Entry, Page, ReadRequest, Source};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::future::join_all;
@@ -13,7 +13,7 @@ use crate::get::Fetch;
 
 /// How many files are asked for at once, after the hub has given the first.
 const PARALLEL_QUESTIONS: usize = 16;
-const QUESTION: FileQuery = FileQuery {
+const QUESTION: FileLookupOptions = FileLookupOptions {
     max_age: AUTHORIZATION_TTL,
     wants_details: false,
 };
@@ -22,7 +22,7 @@ const QUESTION: FileQuery = FileQuery {
 pub(super) struct HubDown;
 
 /// A hub's answer for the top folder of a revision.
-pub(super) enum Listing {
+pub(super) enum ListingOutcome {
     Shown(Page),
     Refused,
     Missing,
@@ -38,21 +38,21 @@ pub struct WithheldFile {
 }
 
 /// Asks questions for one caller.
-pub(super) struct Probe<'a> {
+pub(super) struct HubProber<'a> {
     pub(super) source: &'a Source,
     pub(super) caller: &'a Fetch,
-    pub(super) wait: OutageTimeout,
+    pub(super) wait: FallbackTimeout,
 }
 
-impl Probe<'_> {
+impl HubProber<'_> {
     /// Lists the first page of `top`.
-    pub(super) async fn list(&self, top: &HubPath) -> Result<Listing, HubDown> {
+    pub(super) async fn list(&self, top: &HubPath) -> Result<ListingOutcome, HubDown> {
         let read = self.read(top)?;
         match self.in_time(&read, self.source.list(&read, None)).await? {
-            Ok(page) => Ok(Listing::Shown(page)),
-            Err(SourceFailure::Refused { .. }) => Ok(Listing::Refused),
+            Ok(page) => Ok(ListingOutcome::Shown(page)),
+            Err(SourceFailure::Refused { .. }) => Ok(ListingOutcome::Refused),
             Err(SourceFailure::NotFound) if !self.source.is_hub_replaced(&read, top).await => {
-                Ok(Listing::Missing)
+                Ok(ListingOutcome::Missing)
             }
             Err(_) => Err(HubDown),
         }

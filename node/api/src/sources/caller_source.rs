@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dfnode_source::caller_source::{CallerSource, FILE_SCHEME, Sharing};
+use dfnode_source::caller_source::{CallerSourceHandle, FILE_SCHEME, Sharing};
 use dfnode_source::{Auth, check_scheme};
 use tokio::time::Instant;
 
@@ -26,12 +26,12 @@ pub(super) async fn supply(
     request.filter.clear();
     let (supply, sharing) = match request.helper().map(PathBuf::from) {
         None if request.url.scheme() == FILE_SCHEME => {
-            CallerSource::file(descriptor, &request.url, mounts).await?
+            CallerSourceHandle::file(descriptor, &request.url, mounts).await?
         }
         Some(program) if check_scheme(&request.url).is_err() => {
             // The caller runs the program, and so could send any bytes. Only the same user's downloads get them.
             request.tag = format!("user-{uid}/{}", request.tag);
-            CallerSource::helper(descriptor, &request.url, program).await?
+            CallerSourceHandle::helper(descriptor, &request.url, program).await?
         }
         // Otherwise a caller could plant bytes under the URL of a server.
         None | Some(_) => {
@@ -66,7 +66,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use dfnode_credentials::Environment;
+    use dfnode_credentials::LookupContext;
     use dfnode_http::Routes;
     use dfnode_source::{Source, SourceConfig};
 
@@ -77,7 +77,7 @@ mod tests {
     async fn no_claim_replaces_a_files_descriptor() {
         let routes = Arc::new(Routes::new(None, None, Vec::new()));
         let source = Source::new(&SourceConfig::default()).unwrap();
-        let sources = Sources::new(source, Environment::of_process(routes, Vec::new()));
+        let sources = Sources::new(source, LookupContext::of_process(routes, Vec::new()));
         let settings = SourceSettings {
             keys: BTreeMap::new(),
             shared_mounts: vec!["/nas".into()],

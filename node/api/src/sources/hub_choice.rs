@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use dfnode_credentials::User;
-use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap, OutageTimeout};
+use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap, FallbackTimeout};
 use dfnode_source::hubs::{Hub, HubPath};
 use dfnode_source::{Entry, Page, normalize, secrets};
 use dfnode_tracker::SourceFailure;
@@ -20,7 +20,9 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use url::Url;
 
-use super::anonymous_probe::{HubDown, Listing, Probe, WithheldFile, files_of, is_same_commit};
+use super::anonymous_probe::{
+    HubDown, HubProber, ListingOutcome, WithheldFile, files_of, is_same_commit,
+};
 use super::pinned_hubs::{PinnedHubs, RepositoryId};
 use super::{SourceSettings, Sources};
 use crate::get::{Fetch, GetError, SourcePolicy};
@@ -86,14 +88,14 @@ impl Sources {
         &self,
         settings: &SourceSettings,
         request: &Fetch,
-    ) -> Option<Box<HubChoice<'_>>> {
+    ) -> Option<Box<HubCandidates<'_>>> {
         let upstream = HubPath::of(&self.upstream(settings, &request.url)?)?.ok()?;
         let vendor = HubPath::of(&request.url)?.ok()?;
         if !request.has_credentials() || request.allowlist().is_some() {
             return None;
         }
         let (is_mirror, pins) = (settings.is_mirror(vendor.hub), self.hubs.pins.lock());
-        Some(Box::new(HubChoice {
+        Some(Box::new(HubCandidates {
             sources: self,
             request: request.clone(),
             is_mirror,
@@ -179,7 +181,7 @@ pub(super) fn hidden_file(page: &Page) -> Vec<HubPath> {
 
 /// The two hubs that a request with credentials may mean.
 #[derive(Debug)]
-pub struct HubChoice<'a> {
+pub struct HubCandidates<'a> {
     sources: &'a Sources,
     request: Fetch,
     upstream: HubPath,
@@ -189,7 +191,7 @@ pub struct HubChoice<'a> {
     is_pinned: bool,
 }
 
-impl HubChoice<'_> {
+impl HubCandidates<'_> {
     /// What the request names at the upstream.
     pub const fn upstream(&self) -> &HubPath {
         &self.upstream
@@ -220,7 +222,7 @@ impl HubChoice<'_> {
             file.endpoint.clone_from(&self.upstream.endpoint);
         }
         // A mirror may fetch a whole file before it answers.
-        self.probe(OutageTimeout::BRIEF)
+        self.probe(FallbackTimeout::BRIEF)
             .find_withheld(&files)
             .await
             .ok()?
@@ -272,8 +274,8 @@ impl HubChoice<'_> {
     }
 
     async fn upstream_gives_all(&self) -> bool {
-        let probe = self.probe(OutageTimeout::BRIEF);
-        let Ok(Listing::Shown(page)) = probe.list(&top_of(&self.upstream)).await else {
+        let probe = self.probe(FallbackTimeout::BRIEF);
+        let Ok(ListingOutcome::Shown(page)) = probe.list(&top_of(&self.upstream)).await else {
             return false;
         };
         let files = files_of(&page.entries);
@@ -282,11 +284,13 @@ impl HubChoice<'_> {
 
     /// Applies the rule to a name without a pin. Returns `None` if a hub is down, or the upstream withholds nothing.
     async fn compare_hubs(&self, withheld: Option<&WithheldFile>) -> Option<bool> {
-        let probe = self.probe(OutageTimeout::PATIENT);
+        let probe = self.probe(FallbackTimeout::PATIENT);
         let page = match probe.list(&top_of(&self.upstream)).await.ok()? {
-            Listing::Shown(page) => page,
-            Listing::Refused if self.is_mirror => return self.vendor_agrees(None, "").await.ok(),
-            Listing::Refused | Listing::Missing => return Some(self.is_mirror),
+            ListingOutcome::Shown(page) => page,
+            ListingOutcome::Refused if self.is_mirror => {
+                return self.vendor_agrees(None, "").await.ok();
+            }
+            ListingOutcome::Refused | ListingOutcome::Missing => return Some(self.is_mirror),
         };
         let path = match withheld {
             Some(WithheldFile { place, failure }) => {
@@ -320,11 +324,11 @@ impl HubChoice<'_> {
 
     /// Whether the vendor has what the upstream has `shown`, and wants a login too. It is first asked for `path`.
     async fn vendor_agrees(&self, shown: Option<&Page>, path: &str) -> Result<bool, HubDown> {
-        let probe = self.probe(OutageTimeout::PATIENT);
+        let probe = self.probe(FallbackTimeout::PATIENT);
         let page = match probe.list(&top_of(&self.vendor)).await? {
-            Listing::Shown(page) => page,
-            Listing::Refused => return Ok(self.is_mirror),
-            Listing::Missing => return Ok(false),
+            ListingOutcome::Shown(page) => page,
+            ListingOutcome::Refused => return Ok(self.is_mirror),
+            ListingOutcome::Missing => return Ok(false),
         };
         if !self.is_mirror && !shown.is_some_and(|it| is_same_commit(it, &page)) {
             return Ok(false);
@@ -350,8 +354,8 @@ impl HubChoice<'_> {
         })
     }
 
-    const fn probe(&self, wait: OutageTimeout) -> Probe<'_> {
-        Probe {
+    const fn probe(&self, wait: FallbackTimeout) -> HubProber<'_> {
+        HubProber {
             source: &self.sources.source,
             caller: &self.request,
             wait,

@@ -25,14 +25,14 @@ pub const RETRY_PAUSES: [Duration; 4] = [
 const LONG_ATTEMPT: Duration = Duration::from_mins(2);
 
 /// Who waits for an answer.
-pub(super) enum RetryingCaller {
+pub(super) enum RetryWaitMode {
     /// The download of this URL, which is told of each pause.
     Download(WaitReasonCell, Url),
     /// A caller that gets an error in the place of a longer pause.
     Within(Duration),
 }
 
-impl RetryingCaller {
+impl RetryWaitMode {
     pub(super) const PATIENT: Self = Self::Within(Duration::MAX);
 
     /// See [`with_retries`].
@@ -88,7 +88,7 @@ pub async fn with_retries<T, F>(ask: impl Fn(usize) -> F) -> Result<T, GetError>
 where
     F: Future<Output = Result<T, SourceFailure>>,
 {
-    RetryingCaller::PATIENT.retry(ask).await
+    RetryWaitMode::PATIENT.retry(ask).await
 }
 
 /// Makes an attempt. If a hub asks for a long pause, makes a second that the notes may answer, and returns the pause too.
@@ -134,14 +134,14 @@ mod tests {
             })
         };
         let (began, cell) = (Instant::now(), WaitReasonCell::default());
-        let handed = RetryingCaller::Within(Pause::SHORT)
+        let handed = RetryWaitMode::Within(Pause::SHORT)
             .retry(ask)
             .await
             .unwrap_err()
             .pause();
         assert_eq!(handed.unwrap().length.as_secs(), 301);
         cell.reset_source();
-        let waiter = RetryingCaller::Download(cell.clone(), "hf://o/r/f".parse().unwrap());
+        let waiter = RetryWaitMode::Download(cell.clone(), "hf://o/r/f".parse().unwrap());
         assert_eq!(waiter.retry(ask).await, Ok(()));
         assert_eq!(began.elapsed().as_secs(), 301);
         assert_eq!(

@@ -9,7 +9,7 @@ use dfnode_tracker::{Extent, SourceFailure};
 use tokio::time::timeout;
 use url::Url;
 
-use super::retries::RetryingCaller;
+use super::retries::RetryWaitMode;
 use super::{SourceSettings, Sources, usage};
 use crate::get::{Caller, Fetch, GetError, SourcePolicy};
 
@@ -25,7 +25,7 @@ impl Sources {
         uid: u32,
         mut request: Fetch,
     ) -> Option<Fetch> {
-        self.direct(&settings, uid, &mut request, &RetryingCaller::PATIENT)
+        self.direct(&settings, uid, &mut request, &RetryWaitMode::PATIENT)
             .await
             .ok()?;
         Some(request)
@@ -90,7 +90,7 @@ impl Sources {
         settings: &SourceSettings,
         uid: u32,
         request: &mut Fetch,
-        waiter: &RetryingCaller,
+        waiter: &RetryWaitMode,
     ) -> Result<Option<Url>, GetError> {
         let bare = self.choose_hub(settings, request).await;
         self.log_in(settings, uid, request).await?;

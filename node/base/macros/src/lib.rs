@@ -22,9 +22,9 @@ pub fn compiled_once(bound: TokenStream, function: TokenStream) -> TokenStream {
     let bound = parse_macro_input!(bound as Option<Ident>).into_iter();
     let mut function = parse_macro_input!(function as ItemFn);
     let signature = &mut function.sig;
-    let mut elided = NameElided(parse_quote!('future));
+    let mut elided = ElidedLifetimeNamer(parse_quote!('future));
     elided.visit_signature_mut(signature);
-    let NameElided(lifetime) = elided;
+    let ElidedLifetimeNamer(lifetime) = elided;
     let output = match &signature.output {
         ReturnType::Default => quote!(()),
         ReturnType::Type(_, output) => quote!(#output),
@@ -40,9 +40,9 @@ pub fn compiled_once(bound: TokenStream, function: TokenStream) -> TokenStream {
 }
 
 /// Gives all elided lifetimes one name.
-struct NameElided(Lifetime);
+struct ElidedLifetimeNamer(Lifetime);
 
-impl VisitMut for NameElided {
+impl VisitMut for ElidedLifetimeNamer {
     fn visit_receiver_mut(&mut self, receiver: &mut Receiver) {
         if let ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert_with(|| self.0.clone());

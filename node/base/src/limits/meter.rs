@@ -13,19 +13,19 @@ const ADVANCE_DIVISOR: u64 = 4;
 
 /// Takes whole turns from a [`Limiter`], so that a transfer in small chunks gets as much as one in large chunks.
 #[derive(Debug)]
-pub struct Meter {
+pub struct TransferLimiter {
     limiter: Limiter,
-    counts: Mutex<Counts>,
+    counts: Mutex<TurnCredit>,
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct TurnCredit {
     passed: u64,
     /// The unused bytes of the last turn.
     credit: u64,
 }
 
-impl Meter {
+impl TransferLimiter {
     /// Begins a transfer under `limiter`.
     pub fn new(limiter: Limiter) -> Self {
         Self {
@@ -65,12 +65,12 @@ impl Meter {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Counts> {
+    fn lock(&self) -> MutexGuard<'_, TurnCredit> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Meter {
+impl Drop for TransferLimiter {
     fn drop(&mut self) {
         self.limiter.give_back(self.lock().credit);
     }
@@ -92,7 +92,7 @@ mod tests {
             let limiter = Limiter::new(rate.to_string().parse().unwrap());
             let start = Instant::now();
             let transfers = [4096, 32 << 10, 4 << 20].map(|chunk| {
-                let meter = Meter::new(limiter.clone());
+                let meter = TransferLimiter::new(limiter.clone());
                 async move {
                     for _ in 0..BYTES / chunk {
                         meter.take(chunk).await;

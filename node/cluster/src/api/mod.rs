@@ -14,7 +14,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use dfnode_http::Body;
-use dfnode_node::ops::row::{HttpCall, HttpClient, Row};
+use dfnode_node::ops::row::{ClientConnection, HttpCall, Row};
 use dfnode_node::ops::{Right, answer};
 use dfnode_record::SecretKey;
 use futures::future::BoxFuture;
@@ -100,7 +100,7 @@ fn admit(row: &Row, parts: Arc<HandlerState>, call: HttpCall) -> Result<Authoriz
 }
 
 /// Reads a client's token. It is the bearer's, or the password of any user.
-fn authenticate(headers: &HeaderMap, client: HttpClient) -> Result<Actor, Error> {
+fn authenticate(headers: &HeaderMap, client: ClientConnection) -> Result<Actor, Error> {
     if !client.has_tls && !client.addr.ip().to_canonical().is_loopback() {
         return Err(Error::Forbidden(
             "a token from another host is taken only over TLS; give the node --status-cert and --status-key, and use https".to_owned(),

@@ -25,16 +25,16 @@ const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The connections and tokens that requests share.
 #[derive(Default)]
-pub(super) struct Anonymous(Mutex<Option<AllowlistedClient>>);
+pub(super) struct SourceClientCache(Mutex<Option<AnonymousSourceClient>>);
 
 /// What holds for one value of `--api-upstream`.
-struct AllowlistedClient {
+struct AnonymousSourceClient {
     allowlist: Arc<Allowlist>,
     /// By the URL of their repository.
     readers: BTreeMap<String, Arc<ImageReader>>,
 }
 
-impl Anonymous {
+impl SourceClientCache {
     pub(super) async fn open(
         &self,
         cx: &Context,
@@ -127,11 +127,11 @@ impl Anonymous {
         Ok((fetch, length))
     }
 
-    fn confined<T>(&self, cx: &Context, work: impl FnOnce(&mut AllowlistedClient) -> T) -> T {
+    fn confined<T>(&self, cx: &Context, work: impl FnOnce(&mut AnonymousSourceClient) -> T) -> T {
         let allowlist = Allowlist::for_api(cx.config.borrow().upstreams.clone());
         let mut confined = self.0.lock();
         confined.take_if(|it| *it.allowlist != allowlist);
-        work(confined.get_or_insert_with(|| AllowlistedClient {
+        work(confined.get_or_insert_with(|| AnonymousSourceClient {
             allowlist: Arc::new(allowlist),
             readers: BTreeMap::new(),
         }))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_api::access::must_await_digest;
 use dfnode_node::get::{ContentName, GetError};
-use dfnode_node::internal_api::Replica;
+use dfnode_node::internal_api::ReplicaRequest;
 use dfnode_node::store::{Pin, ReadError, Store};
 use dfnode_source::authority;
 use dfnode_source::parent::protocol::FallbackReason;
@@ -50,7 +50,7 @@ pub(super) async fn open(
 ) -> Result<ServedRange, FallbackReason> {
     let (node, task) = (jobs.cx.node.clone(), file.task);
     let store = node.hooks().store().ok_or(FallbackReason::Unavailable)?;
-    let replica = Replica {
+    let replica = ReplicaRequest {
         job: None,
         name: file.name.clone(),
         version: file.version,

@@ -33,7 +33,7 @@ use self::blocks::{AddBlock, BlockChange, BlockView, ListBlocks, RemoveBlock};
 use self::desired_state::{Applied, Apply, StartWishedPin};
 pub use self::handlers::WithKey;
 use self::member_commands::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
-use self::removal::{ObeyRemoval, RemoveFile, RemoveTarget, RemovedHere};
+use self::removal::{ObeyRemoval, RemoveFile, RemoveFromLocalCache, RemovedHere};
 use self::removal_fanout::ObeyEntry;
 use self::setting_rollout::{HostEffect, ObeySetting};
 use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, UnsetSetting};
@@ -44,7 +44,7 @@ use crate::api::{self, harbor, openapi};
 use crate::error::Error;
 use crate::handler_state::HandlerState;
 use crate::jobs::{
-    self, CancelJob, Has, HasReply, HostJobState, JobView, JobsHere, ListJobs, ReadClock,
+    self, CancelJob, Has, HasReply, HostJobState, JobProgressQuery, JobView, ListJobs, ReadClock,
     ServePinnedVersion, ShowJob, StartJob, TryLogin,
 };
 use crate::members::declined_jobs::{self, ListDeclined};
@@ -56,7 +56,7 @@ use crate::record::list_sync::{self, PullList};
 use crate::record::removals::Outcome;
 use crate::record::sync::{self, PullRecord};
 use crate::shares::{
-    self, CheckImage, FindShare, ListShares, OfferFile, OfferedFile, Publish, Published,
+    self, CheckImage, FindShare, ListShares, OfferFile, OfferFileReply, Publish, Published,
     ShareVersion, ShareView, Unshare,
 };
 use crate::view::{SummaryRequest, summarize};
@@ -107,16 +107,16 @@ dfnode_node::operations! {
         "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    member_commands::stop,      POST "/api/v1/stop";
     }
     handlers::without_key {
-        "offer-file":   OfferFile[file] => OfferedFile,         Use,    shares::offer_file;
+        "offer-file":   OfferFile[file] => OfferFileReply,         Use,    shares::offer_file;
         "obey-removal": ObeyRemoval     => Removed,             Member, removal::obey;
         "obey-entry":   ObeyEntry       => Outcome,             Member, removal_fanout::obey;
         "obey-setting": ObeySetting     => HostEffect,          Member, setting_rollout::obey;
-        "remove-here":  RemoveTarget    => RemovedHere,         Use,    removal::remove_here;
+        "remove-here":  RemoveFromLocalCache    => RemovedHere,         Use,    removal::remove_here;
         "pull-record":  PullRecord      => PullReply,                Member, sync::page;
         "pull-list":    PullList        => Option<String>,      Member, list_sync::page;
         "pull-labels":  PullLabels      => Vec<Arc<LabelSet>>,  Member, label_sync::sets;
         "offer-version": ServePinnedVersion   => Option<OfferedVersion>, Member, jobs::offer_version;
-        "jobs-here":    JobsHere        => BTreeMap<u32, HostJobState>, Member, jobs::jobs_here;
+        "jobs-here":    JobProgressQuery        => BTreeMap<u32, HostJobState>, Member, jobs::jobs_here;
         "read-clock":   ReadClock       => u64,                 Member, jobs::read_clock;
         "declined":     ListDeclined    => BTreeSet<u32>,       Member, declined_jobs::list;
         "summarize":    SummaryRequest       => Summary,             Member, summarize;

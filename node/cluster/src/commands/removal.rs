@@ -9,7 +9,7 @@ use dfnode_content::Target;
 use dfnode_node::get::{RemoveError, RemoveOutcome, TaskName};
 use dfnode_node::ops::{HostReply, OpError, Principal, Removed};
 use dfnode_record::{Entry, UnsignedEntry};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_tracker::TaskId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -62,12 +62,12 @@ pub(crate) struct ObeyRemoval(Arc<Entry>);
 
 /// Removes a target from this host's cache, as far as the user may see it.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct RemoveTarget {
+pub struct RemoveFromLocalCache {
     /// Any spelling of it.
     pub name: String,
 }
 
-/// The reply to [`RemoveTarget`].
+/// The reply to [`RemoveFromLocalCache`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RemovedHere {
     /// What went and what stays.
@@ -79,7 +79,7 @@ pub struct RemovedHere {
 /// The URL of `target`, if that alone names its task. Every release can remove such a file.
 pub fn url_of_task(target: &Target) -> Option<&Url> {
     let is_plain = matches!(target, Target::File(_)) && target.place().is_none();
-    let is_shared_file = |url| Address::of(url).is_some_and(|it| !it.is_folder);
+    let is_shared_file = |url| DigestAddress::of(url).is_some_and(|it| !it.is_folder);
     target.url().filter(|url| is_plain || is_shared_file(url))
 }
 
@@ -105,7 +105,7 @@ pub(super) async fn with_owner(
 pub(crate) async fn remove_here(
     record: Arc<RecordStore>,
     who: Principal,
-    request: RemoveTarget,
+    request: RemoveFromLocalCache,
 ) -> Result<RemovedHere, OpError> {
     let target = request.name.parse().map_err(OpError::failed)?;
     let target = with_owner(&record, &target, false).await.unwrap_or(target);

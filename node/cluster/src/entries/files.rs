@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use dfnode_node::internal_api::ReplicaName;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ pub(crate) struct FileMetadata {
     /// Without login, and with `…` for a query. It is for lists and blocks, and is never requested. Its fragment may mark it as public.
     pub(crate) url: String,
     /// The shared file of which it is the next version. Boxed, because few files have one.
-    pub(crate) base: Option<Box<Address>>,
+    pub(crate) base: Option<Box<DigestAddress>>,
 }
 
 impl File {
@@ -35,7 +35,7 @@ impl File {
         version: VersionId,
         length: u64,
         url: String,
-        base: Option<Address>,
+        base: Option<DigestAddress>,
     ) -> Self {
         Self(Arc::new(FileMetadata {
             task: name.task(),
@@ -62,7 +62,7 @@ struct StoredFile(
     String,
     u64,
     String,
-    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Address>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<DigestAddress>,
 );
 
 impl From<File> for StoredFile {

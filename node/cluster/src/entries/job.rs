@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_base::ambient::seed;
-use dfnode_content::catalogue::Resolved;
+use dfnode_content::catalogue::NameResolution;
 use dfnode_gossip::PeerId;
 use dfnode_node::internal_api::{JobNote, ReplicaName};
 use dfnode_record::{Entry, Record, child_key};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ pub(crate) struct SourceProgress {
     pub(crate) notes: Option<usize>,
     /// What its names stand for, once all files are read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) resolved: Vec<Resolved>,
+    pub(crate) resolved: Vec<NameResolution>,
     /// Whether it is a pin whose holds name versions. Releases up to 0.3.0 make none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) keeps_versions: bool,
@@ -182,7 +182,8 @@ impl Job {
         if spec.share.is_some() {
             // Without a role, nobody may have other content copied.
             let is_allowed = |file: &&File| {
-                matches!(file.name, ReplicaName::Task(_)) && file.url.parse::<Address>().is_ok()
+                matches!(file.name, ReplicaName::Task(_))
+                    && file.url.parse::<DigestAddress>().is_ok()
             };
             files = files.iter().filter(is_allowed).cloned().collect();
         }
@@ -323,7 +324,7 @@ impl Job {
 
     /// Makes it a version of the share `a/b`, on three hosts.
     pub(crate) fn shared(self) -> Self {
-        let owner = super::share::Owner {
+        let owner = super::share::NameOwner {
             since: 0,
             host: self.asking_host.into(),
             uid: 0,

@@ -17,7 +17,7 @@ use std::time::Duration;
 use dfnode_api::names::{Audience, Confidential};
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_record::{Entry, PublicKey, Record, SHARE_PREFIX, UnsignedEntry, shares_of};
-use dfnode_source::share::{Address, Name, Target, VersionLabel};
+use dfnode_source::share::{DigestAddress, Name, Target, VersionLabel};
 use serde::{Deserialize, Serialize};
 use url::Url;
 
@@ -42,12 +42,12 @@ pub(crate) struct Share {
     /// Its id among the jobs.
     pub(crate) id: u32,
     /// Without its key.
-    pub(crate) address: Address,
+    pub(crate) address: DigestAddress,
     pub(crate) is_secret: bool,
     pub(crate) name: Option<Name>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) label: Option<VersionLabel>,
-    pub(crate) owner: Owner,
+    pub(crate) owner: NameOwner,
     /// Whoever has the secret of this key acts for the owner, on any host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) owner_key: Option<PublicKey>,
@@ -70,7 +70,7 @@ pub(crate) struct Share {
 
 /// The user who first used a name. If two users claim it, the one that sorts first owns it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Owner {
+pub(crate) struct NameOwner {
     /// When the user claimed it, perhaps plus [`UNWITNESSED`].
     pub(crate) since: u64,
     pub(crate) host: PublicKey,
@@ -78,7 +78,7 @@ pub(crate) struct Owner {
     pub(crate) host_name: String,
 }
 
-impl Owner {
+impl NameOwner {
     /// Whether both are one user. A host that has lost its record claims a name again, with a later time.
     pub(crate) fn is(&self, other: &Self) -> bool {
         (self.host, self.uid) == (other.host, other.uid)
@@ -234,7 +234,7 @@ pub(crate) fn rival(record: &Record, unix_ms: u64, share: &Share) -> Option<Shar
 pub(crate) fn in_effect(record: &Record, unix_ms: u64) -> Vec<(&Arc<Entry>, Share)> {
     let mut all = among(record.starting_with(SHARE_PREFIX));
     all.retain(|(_, share)| unix_ms < share.until());
-    let mut names = BTreeMap::<Name, (Owner, usize)>::new();
+    let mut names = BTreeMap::<Name, (NameOwner, usize)>::new();
     for (_, share) in &all {
         if let Some(name) = share.name.clone() {
             let (owner, _) = names
@@ -269,7 +269,7 @@ pub(crate) fn check_blocks(policy: &Policy, share: &Share) -> Result<(), Blocked
     if let Some(Ok(digest)) = label.map(|it| it.digest().parse()) {
         policy.check_digest(&digest)?;
     }
-    let address = Address {
+    let address = DigestAddress {
         is_folder: false,
         ..share.address
     };

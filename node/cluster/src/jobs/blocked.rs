@@ -2,7 +2,7 @@
 
 use dfnode_api::policy::Policy;
 use dfnode_content::Target;
-use dfnode_content::catalogue::Resolved;
+use dfnode_content::catalogue::NameResolution;
 use dfnode_node::internal_api::ReplicaName;
 use dfnode_node::store::Store;
 use dfnode_tracker::TaskId;
@@ -39,7 +39,7 @@ pub(super) fn first_block(policy: &Policy, job: &Job) -> Option<String> {
         by_digest.or_else(|| policy.check_url(&file.url.parse().ok()?).err())
     });
     // The URLs of its files name no tag, revision or endpoint.
-    let by_name = |it: &Resolved| {
+    let by_name = |it: &NameResolution| {
         check_name(policy, &it.name, &it.source).err().or_else(|| {
             let folder = it
                 .name

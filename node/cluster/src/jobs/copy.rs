@@ -12,7 +12,9 @@ use std::time::Duration;
 use dfnode_base::backoff::Backoff;
 use dfnode_base::memory::files_at_once;
 use dfnode_node::get::GetError;
-use dfnode_node::internal_api::{HoldError, HoldLocation, OfferedVersion, Replica, WantedVersion};
+use dfnode_node::internal_api::{
+    AllowedContentLocation, HoldError, OfferedVersion, ReplicaRequest, WantedVersion,
+};
 use dfnode_node::store::{ProtectedFrom, TaskSummary, UnsavedHold, version_id};
 use dfnode_tracker::{TaskId, VersionId};
 use futures::stream::FuturesUnordered;
@@ -21,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::source::journal_batch::Batch;
+use super::source::journal_batch::DownloadBatch;
 use super::state::MAX_COPIES;
 use super::status::progress::Problem;
 use super::versions::{HeldAmount, can_change, follows};
@@ -156,7 +158,7 @@ async fn follow(jobs: &Jobs, job: &Job) {
         if follows(job, file)
             && let Some(next) = successor()
             && hooks
-                .secure(&[file.task], HoldLocation::OwnCopy)
+                .secure(&[file.task], AllowedContentLocation::OwnCopy)
                 .await
                 .is_ok()
             && successor() == Some(next)
@@ -206,9 +208,9 @@ async fn secure(jobs: &Jobs, job: &Job, is_new: bool) -> Result<(), Problem> {
     let hooks = jobs.cx.node.hooks();
     let is_replica = job.spec.share.is_none() || job.asking_host != jobs.cx.node.peer();
     let how = if is_replica {
-        HoldLocation::OwnCopy
+        AllowedContentLocation::OwnCopy
     } else {
-        HoldLocation::MayRefer
+        AllowedContentLocation::MayRefer
     };
     follow(jobs, job).await;
     // Without a store, securing fails whatever the list is.
@@ -238,7 +240,7 @@ async fn pass(jobs: &Jobs, id: u32) -> Option<(Arc<Job>, Option<Problem>)> {
     // `open` has the files that are running or have failed.
     let (mut open, mut failures) = (BTreeSet::new(), Vec::new());
     let (mut job, mut next) = (changes.borrow_and_update().get(&id).cloned()?, 0);
-    let batch = Batch::new(jobs, &job, true);
+    let batch = DownloadBatch::new(jobs, &job, true);
     let mut running = FuturesUnordered::new();
     // One job leaves room for others.
     let at_once = files_at_once(false).min(MAX_COPIES / 2);
@@ -299,7 +301,12 @@ fn held(jobs: &Jobs, job: &Job, file: &File) -> Option<HeldAmount> {
     Some(local.versions.held(&store, job, file))
 }
 
-async fn copy(jobs: &Jobs, job: Arc<Job>, index: usize, batch: &Batch<'_>) -> Result<(), Problem> {
+async fn copy(
+    jobs: &Jobs,
+    job: Arc<Job>,
+    index: usize,
+    batch: &DownloadBatch<'_>,
+) -> Result<(), Problem> {
     let file = &job.files[index];
     // No other host has to keep such a file, so the views tell of its loss after one search. Later passes try again.
     let is_only_copy = job.spec.share.as_ref().is_some_and(|it| it.replicas == 0);
@@ -407,7 +414,7 @@ async fn replicate(
     let unreadable = |_| GetError::Usage {
         what: "it cannot read the job's list".to_owned(),
     };
-    let mut replica = Replica {
+    let mut replica = ReplicaRequest {
         name: file.name.clone(),
         version: offered.map_or(file.version, |it| it.version),
         url: file.url.parse().map_err(unreadable)?,

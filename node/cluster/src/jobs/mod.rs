@@ -35,7 +35,7 @@ mod versions;
 use std::path::Path;
 use std::sync::Arc;
 
-pub use self::creation::request::{AuthorizedName, StartJob};
+pub use self::creation::request::{NameWithCredential, StartJob};
 pub(crate) use self::creation::request::{check_hosts, record_failure, start_job};
 pub(crate) use self::creation::resolve::patterns;
 pub(crate) use self::fetch_from_holders::{ServePinnedVersion, offer_version};
@@ -45,7 +45,7 @@ pub(crate) use self::name_import::enter_jobs;
 pub(crate) use self::name_matching::without_version;
 pub(crate) use self::retention::{ReadClock, check_clock, own_problem, read_clock};
 pub(crate) use self::state::Jobs;
-pub(crate) use self::status::local::{JobsHere, jobs_here};
+pub(crate) use self::status::local::{JobProgressQuery, jobs_here};
 pub(crate) use self::status::presence::has;
 pub use self::status::presence::{Has, HasReply};
 pub use self::status::private_readers::TryLogin;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_content::Target;
-use dfnode_content::catalogue::{Catalogue, Resolved};
+use dfnode_content::catalogue::{Catalogue, NameResolution};
 
 use super::Jobs;
 use crate::entries::job::Job;
@@ -73,13 +73,13 @@ pub(crate) async fn enter_jobs(jobs: &Jobs) {
 }
 
 /// The digest of an image that the feed lacks may follow from its manifests.
-fn names_of(job: &Job) -> Vec<Resolved> {
+fn names_of(job: &Job) -> Vec<NameResolution> {
     let mut names = job.feed.resolved.clone();
     for name in &job.spec.names {
         if matches!(name.parse(), Ok(Target::Image(_))) && names.iter().all(|it| it.name != *name) {
-            names.push(Resolved {
+            names.push(NameResolution {
                 name: name.clone(),
-                ..Resolved::default()
+                ..NameResolution::default()
             });
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_content::Target;
-use dfnode_content::catalogue::Resolved;
+use dfnode_content::catalogue::NameResolution;
 use dfnode_node::get::Fetch;
 
 use super::Jobs;
@@ -53,7 +53,7 @@ pub(super) fn replaces(new: &Spec, old: &Spec) -> bool {
 /// select exactly the old pin's files, in any version. `urls` are the plain URLs of the new pin's files.
 pub(super) fn repeats_released(
     new: &Spec,
-    resolved: &[Resolved],
+    resolved: &[NameResolution],
     urls: impl ExactSizeIterator<Item = String>,
     old: &Job,
 ) -> bool {
@@ -62,7 +62,7 @@ pub(super) fn repeats_released(
         return false;
     }
     // Release 0.3.0 has noted whether there were patterns.
-    let has_patterns = |names: &[Resolved]| names.iter().any(|it| it.is_filtered);
+    let has_patterns = |names: &[NameResolution]| names.iter().any(|it| it.is_filtered);
     if !old.feed.resolved.is_empty() && has_patterns(&old.feed.resolved) != has_patterns(resolved) {
         return false;
     }
@@ -295,9 +295,9 @@ mod tests {
     #[test]
     fn a_released_pin_is_repeated_only_by_filters_that_select_its_files() {
         let new = pin(json!({"filters": "--include *"}));
-        let resolved = [Resolved {
+        let resolved = [NameResolution {
             is_filtered: true,
-            ..Resolved::default()
+            ..NameResolution::default()
         }];
         let repeats = |paths: &str, change: fn(&mut Job)| {
             let mut old = Job::example(1, true, 1, 1);
@@ -324,7 +324,7 @@ mod tests {
             old.spec.hosts.names.insert("h".into());
         }));
         assert!(!repeats("a b", |old| {
-            old.feed.resolved.push(Resolved::default());
+            old.feed.resolved.push(NameResolution::default());
         }));
     }
 

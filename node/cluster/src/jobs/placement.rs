@@ -182,13 +182,13 @@ const fn mix(mut word: u64) -> u64 {
 mod tests {
     use super::*;
     use crate::entries::job::HostSelector;
-    use crate::members::roster::{MemberInfo, example};
+    use crate::members::roster::{MemberCard, example};
 
     fn roster(
         before: &Roster,
         now: Instant,
         numbers: impl IntoIterator<Item = u8>,
-        change: impl Fn(u8, &mut MemberInfo),
+        change: impl Fn(u8, &mut MemberCard),
     ) -> Roster {
         before.next(
             now,

@@ -9,7 +9,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::image::{DOCKER_HUB, ImageName};
 use dfnode_node::get::Fetch;
 use dfnode_source::image_names::{IMAGE_REGISTRY, shown};
-use dfnode_source::share::{Address, Name, Target};
+use dfnode_source::share::{DigestAddress, Name, Target};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 
@@ -51,7 +51,7 @@ pub(crate) fn is_meant(jobs: &Jobs, share: &Share, target: &Target) -> bool {
     }
 }
 
-pub(super) fn is_at(job: &Job, address: &Address) -> bool {
+pub(super) fn is_at(job: &Job, address: &DigestAddress) -> bool {
     job.files
         .first()
         .is_some_and(|it| it.task == address.task())
@@ -94,7 +94,7 @@ pub(crate) fn not_found(target: &Target) -> Error {
 pub(crate) async fn wait_for_other(
     jobs: &Jobs,
     name: &Name,
-    known: Option<Address>,
+    known: Option<DigestAddress>,
     limit: Duration,
 ) {
     let is_there = || {
@@ -218,9 +218,9 @@ pub(super) async fn parts_of(jobs: &Jobs, text: &str) -> Result<Vec<(File, Fetch
     };
     let job = timeout(SPREAD_TIMEOUT + ASK_TIMEOUT, listed).await;
     let job: Arc<Job> = job.unwrap_or_else(|_| Err(not_found(&target)))?;
-    let key = Address::of(&target.url()).and_then(|address| address.key);
+    let key = DigestAddress::of(&target.url()).and_then(|address| address.key);
     let part = |file: &File| {
-        let address = Address {
+        let address = DigestAddress {
             key,
             ..file.url.parse().ok()?
         };

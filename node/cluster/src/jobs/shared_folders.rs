@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use dfnode_node::internal_api::FileCounts;
+use dfnode_node::internal_api::FileCountCorrector;
 use dfnode_source::image_names::shown;
 use dfnode_tracker::TaskId;
 
@@ -11,7 +11,7 @@ use super::{Jobs, share_jobs};
 
 /// What a host has of the versions of one shared folder.
 #[derive(Debug)]
-pub(crate) struct SharedFolder {
+pub(crate) struct CachedSharedFolder {
     /// The files of its newest version that has a part here.
     pub(crate) files: usize,
     /// The cached parts of all its versions.
@@ -22,8 +22,8 @@ pub(crate) struct SharedFolder {
 pub(crate) fn cached(
     jobs: &Jobs,
     is_cached: impl Fn(TaskId) -> bool,
-) -> BTreeMap<String, SharedFolder> {
-    let mut folders = BTreeMap::<_, SharedFolder>::new();
+) -> BTreeMap<String, CachedSharedFolder> {
+    let mut folders = BTreeMap::<_, CachedSharedFolder>::new();
     for (job, share) in share_jobs::all(jobs) {
         let name = job.spec.names.first();
         let Some(name) = name.filter(|_| share.address.is_folder && !share.is_image()) else {
@@ -32,10 +32,12 @@ pub(crate) fn cached(
         let tasks = job.files.iter().map(|it| it.task);
         let parts: Vec<_> = tasks.filter(|it| is_cached(*it)).collect();
         if !parts.is_empty() {
-            let folder = folders.entry(shown(name)).or_insert_with(|| SharedFolder {
-                files: share.files,
-                parts: BTreeSet::new(),
-            });
+            let folder = folders
+                .entry(shown(name))
+                .or_insert_with(|| CachedSharedFolder {
+                    files: share.files,
+                    parts: BTreeSet::new(),
+                });
             folder.parts.extend(parts);
         }
     }
@@ -45,7 +47,7 @@ pub(crate) fn cached(
 #[derive(Debug)]
 struct SharedFileCounts(Weak<Jobs>);
 
-impl FileCounts for SharedFileCounts {
+impl FileCountCorrector for SharedFileCounts {
     fn correct(&self, counted: u64) -> u64 {
         let Some(jobs) = self.0.upgrade() else {
             return counted;

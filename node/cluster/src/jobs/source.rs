@@ -17,14 +17,14 @@ use dfnode_api::names::url_for_replicas;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_content::File as Wanted;
-use dfnode_content::catalogue::Resolved;
+use dfnode_content::catalogue::NameResolution;
 use dfnode_content::catalogue::notes::job::{ResolvedName, of_listings, of_read};
 use dfnode_node::get::{Caller, Fetch, GetError};
 use dfnode_node::internal_api::{JobNote, ReplicaName, unconfirmed_for_job};
 use dfnode_node::store::{UnsavedHold, version_id};
 use dfnode_source::is_web;
 use dfnode_source::pack::PackedFile;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_tracker::{TaskId, VersionId};
 use futures::{FutureExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use self::journal_batch::Batch;
+use self::journal_batch::DownloadBatch;
 use self::list_writer::{GrowingList, write_notes};
 use self::packs::{Pack, Packs, return_to_packs};
 use self::read_state::ReadState;
@@ -40,7 +40,7 @@ use self::retries::Retries;
 use super::retention::source_error;
 use super::status::survey;
 use super::{Jobs, lifecycle};
-use crate::concurrency::InFlight;
+use crate::concurrency::DownloadSemaphore;
 use crate::entries::draft;
 use crate::entries::job::{File, SourceProgress, feed_key, key_of};
 use crate::error::Error;
@@ -57,13 +57,13 @@ const MAX_URL_BYTES: usize = 2048;
 const SURVEY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The reads of one job, the first of which has begun.
-pub(super) struct JobSource {
+pub(super) struct JobSourceReads {
     first: Option<StartedFetch>,
     files: Vec<Wanted>,
     /// Their number, and the sum of the lengths that their listings name.
     count: usize,
     bytes: u64,
-    resolved: Vec<Resolved>,
+    resolved: Vec<NameResolution>,
     subjects: Vec<ResolvedName>,
     caller: Caller,
     known: Mutex<ReadResults>,
@@ -78,9 +78,9 @@ pub(super) struct JobSource {
 struct JobReadContext<'a> {
     jobs: &'a Jobs,
     id: u32,
-    in_flight: InFlight,
+    in_flight: DownloadSemaphore,
     packs: Packs<'a>,
-    batch: Batch<'a>,
+    batch: DownloadBatch<'a>,
     /// The number that puts a download into the batch.
     batch_number: Option<u64>,
 }
@@ -95,14 +95,14 @@ struct ReadResults {
     packed: Vec<TaskId>,
 }
 
-impl JobSource {
+impl JobSourceReads {
     /// Begins the first file, so that a wrong name or login is an error of the command.
     pub(super) async fn open(
         jobs: &Jobs,
         caller: Caller,
         is_pin: bool,
         files: Vec<Wanted>,
-        resolved: Vec<Resolved>,
+        resolved: Vec<NameResolution>,
         subjects: Vec<ResolvedName>,
     ) -> Result<Self, Error> {
         let first = files
@@ -221,13 +221,13 @@ impl JobSource {
         let job = jobs
             .get(id)
             .ok_or_else(|| Error::Failed("the job has ended".to_owned()))?;
-        let batch = Batch::new(jobs, &job, false);
+        let batch = DownloadBatch::new(jobs, &job, false);
         let batch_number = batch.join().map(u64::from);
         let (packs, mut pack_of) = Packs::of(&jobs.cx.node, self.caller, batch_number, &files);
         let cx = JobReadContext {
             jobs,
             id,
-            in_flight: InFlight::new(files.iter().any(|file| is_web(&file.entry.url))),
+            in_flight: DownloadSemaphore::new(files.iter().any(|file| is_web(&file.entry.url))),
             packs,
             batch,
             batch_number,
@@ -371,7 +371,7 @@ impl JobSource {
         (task, version): (TaskId, VersionId),
         length: u64,
         url: &str,
-        base: Option<Address>,
+        base: Option<DigestAddress>,
         reading: &Mutex<ReadState>,
     ) -> Option<()> {
         let store = jobs.cx.node.hooks().store()?;

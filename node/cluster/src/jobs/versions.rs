@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dfnode_node::internal_api::ReplicaName;
 use dfnode_node::store::{Store, TaskSummary, version_id};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_tracker::{TaskId, VersionId};
 
 use crate::entries::job::{AllJobs, File, Job};
@@ -20,7 +20,7 @@ pub(super) enum HeldAmount {
 
 /// Where this host differs from a job's list.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Versions {
+pub(super) struct VersionOverrides {
     /// The versions that it keeps in the place of listed ones.
     moved: BTreeMap<(TaskId, VersionId), VersionId>,
     /// The empty files that no member offers.
@@ -31,7 +31,7 @@ pub(super) struct Versions {
 pub(super) fn can_change(file: &File) -> bool {
     matches!(file.name, ReplicaName::Task(_))
         && file.task != TaskId::of_authority(file.version)
-        && file.url.parse::<Address>().is_err()
+        && file.url.parse::<DigestAddress>().is_err()
 }
 
 /// The id by which a file takes room. Pins keep different versions of a store's file side by side.
@@ -76,7 +76,7 @@ pub(crate) fn pinned_ids(store: &Store, all: &AllJobs) -> BTreeSet<TaskId> {
     ids
 }
 
-impl Versions {
+impl VersionOverrides {
     /// Reads them from the sorted ids of the job's hold.
     pub(super) fn of_hold(store: &Store, job: &Job, ids: &[TaskId]) -> Self {
         let mut versions = Self::default();
@@ -127,7 +127,7 @@ impl Versions {
     pub(super) fn held(&self, store: &Store, job: &Job, file: &File) -> HeldAmount {
         // Every node can make an empty share by itself, and any other empty file may have no holder to copy it from.
         if file.length == 0
-            && (self.empty.contains(&file.task) || file.url.parse::<Address>().is_ok())
+            && (self.empty.contains(&file.task) || file.url.parse::<DigestAddress>().is_ok())
         {
             return HeldAmount::All;
         }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::label_set::LabelSet;
-use self::roster::{CARD_TIMEOUT, Host, LabelSets, LongLists, MemberInfo, Roster, VERSION};
+use self::roster::{CARD_TIMEOUT, Host, LabelSets, LongLists, MemberCard, Roster, VERSION};
 use crate::context::Context;
 
 /// The pause between two readings of the members, and its growth with each member.
@@ -126,13 +126,13 @@ impl Members {
     }
 
     /// This host's card, and the set of labels that it names.
-    fn card(&self, since: u64) -> (MemberInfo, LabelSet) {
+    fn card(&self, since: u64) -> (MemberCard, LabelSet) {
         let (config, mut labels) = (self.cx.config.borrow(), self.node_labels.borrow().clone());
         if !labels.is_empty() {
             labels.extend(config.labels.clone());
         }
         let set = LabelSet::of(&config.name, &labels);
-        let mut card = MemberInfo {
+        let mut card = MemberCard {
             name: config.name.clone(),
             labels: config.labels.clone(),
             label_hash: set.hash(),

@@ -32,7 +32,7 @@ pub(super) const CARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a daemon says about itself on its gossip card.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MemberInfo {
+pub(crate) struct MemberCard {
     #[serde(rename = "n")]
     pub(crate) name: String,
     #[serde(rename = "l", skip_serializing_if = "BTreeMap::is_empty")]
@@ -60,7 +60,7 @@ pub(crate) struct MemberInfo {
 pub(crate) struct Host {
     pub(crate) member: Member,
     /// `None` for an older release, and for the node of a single download.
-    pub(crate) card: Option<Arc<MemberInfo>>,
+    pub(crate) card: Option<Arc<MemberCard>>,
     pub(crate) down_since: Option<Instant>,
     /// When its goodbye arrived, in milliseconds since 1970. A host that is down without one has vanished.
     pub(crate) left_unix_ms: Option<u64>,
@@ -156,7 +156,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
         ));
     }
     let declined = (u32::MAX / 2..).take(MAX_DECLINED).collect();
-    let card = MemberInfo {
+    let card = MemberCard {
         name: name.to_owned(),
         labels: labels.clone(),
         label_hash: None,
@@ -174,7 +174,7 @@ pub fn check_card(name: &str, labels: &BTreeMap<String, String>) -> Result<(), S
     }
 }
 
-impl MemberInfo {
+impl MemberCard {
     pub(super) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).unwrap_or_default().into()
     }
@@ -361,7 +361,7 @@ impl Roster {
             let known = known.filter(|it| it.member.generation == member.generation);
             // After a long absence, the card returns later than its member.
             let card = card
-                .and_then(|bytes| MemberInfo::decode(&bytes))
+                .and_then(|bytes| MemberCard::decode(&bytes))
                 .map(Arc::new)
                 .or_else(|| known?.card.clone());
             hosts.insert(
@@ -407,7 +407,7 @@ impl Roster {
 
 /// Host number N is `hN.lan` at 10.0.0.N, in zone `z0` or `z1`. Every third has a GPU.
 #[cfg(any(fuzzing, test))]
-pub(crate) fn example(number: u8, change: impl FnOnce(&mut MemberInfo)) -> (Member, Option<Bytes>) {
+pub(crate) fn example(number: u8, change: impl FnOnce(&mut MemberCard)) -> (Member, Option<Bytes>) {
     use dfnode_gossip::{Labels, Zone};
 
     let zone = Zone::try_new(&format!("z{}", number % 2)).unwrap_or_default();
@@ -420,9 +420,9 @@ pub(crate) fn example(number: u8, change: impl FnOnce(&mut MemberInfo)) -> (Memb
             ..Labels::default()
         },
     };
-    let mut card = MemberInfo {
+    let mut card = MemberCard {
         name: format!("h{number}.lan"),
-        ..MemberInfo::default()
+        ..MemberCard::default()
     };
     card.labels.extend(
         number
@@ -444,7 +444,7 @@ mod tests {
             card.unwrap(),
             r#"{"n":"h3.lan","l":{"gpu":"yes"},"s":5,"d":[7]}"#
         );
-        assert_eq!(MemberInfo::decode(br#"{"n":"\u001b[2J"}"#), None);
+        assert_eq!(MemberCard::decode(br#"{"n":"\u001b[2J"}"#), None);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::identity::Identity;
 use dfnode_node::internal_api::JobNote;
-use dfnode_record::{Applied, Budget, Entry, PublicKey, Record, Signer, UnsignedEntry};
+use dfnode_record::{Applied, BudgetCategory, Entry, PublicKey, Record, Signer, UnsignedEntry};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
@@ -287,7 +287,7 @@ fn unsaved(error: &io::Error, outcome: &str) -> Error {
     ))
 }
 
-fn no_room(budget: Budget) -> Error {
+fn no_room(budget: BudgetCategory) -> Error {
     Error::Failed(format!(
         "the cluster's record has no room for more {budget}; {}",
         remedy(budget)
@@ -295,14 +295,16 @@ fn no_room(budget: Budget) -> Error {
 }
 
 /// What makes room in a budget.
-pub(super) const fn remedy(budget: Budget) -> &'static str {
+pub(super) const fn remedy(budget: BudgetCategory) -> &'static str {
     match budget {
-        Budget::Jobs => "end pins with `dfnode unpin`, or wait: a preheat is forgotten after a day",
-        Budget::Shares => "end some with `dfnode unshare`",
-        Budget::Blocks => "lift some with `dfnode unblock`",
-        Budget::Settings => "take some back with `dfnode config unset`",
-        Budget::Grants => "use the keys that have a role",
-        Budget::Other => "wait: a removal is forgotten after a day",
+        BudgetCategory::Jobs => {
+            "end pins with `dfnode unpin`, or wait: a preheat is forgotten after a day"
+        }
+        BudgetCategory::Shares => "end some with `dfnode unshare`",
+        BudgetCategory::Blocks => "lift some with `dfnode unblock`",
+        BudgetCategory::Settings => "take some back with `dfnode config unset`",
+        BudgetCategory::Grants => "use the keys that have a role",
+        BudgetCategory::Other => "wait: a removal is forgotten after a day",
     }
 }
 

@@ -8,7 +8,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_gossip::PeerId;
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::{Warning, WarningKind};
-use dfnode_record::{Budget, Output, PullReply, PullRequest, RecordHash, Spreader};
+use dfnode_record::{BudgetCategory, HashHint, Output, PullReply, PullRequest, Spreader};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
@@ -51,7 +51,7 @@ pub(super) async fn run(record: Arc<RecordStore>) {
                 }
             }
             Some((from, bytes)) = mesh.next_hint() => {
-                if let Some(hint) = RecordHash::decode(&bytes) {
+                if let Some(hint) = HashHint::decode(&bytes) {
                     spreader.handle_hint(Clock::now(), &record.lock(), from, hint);
                 }
             }
@@ -142,7 +142,7 @@ pub(crate) fn warnings(record: &RecordStore) -> Vec<Warning> {
         )
     });
     let record = record.lock();
-    let full = Budget::ALL
+    let full = BudgetCategory::ALL
         .into_iter()
         .filter(|it| record.used(*it) > it.limit());
     let full = full.map(|budget| {

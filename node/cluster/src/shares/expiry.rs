@@ -12,7 +12,7 @@ use dfnode_node::get::{Caller, RemoveError, RemoveRequest, TaskName};
 use dfnode_node::internal_api::HoldKind;
 use dfnode_node::store::Store;
 use dfnode_record::{SHARE_PREFIX, Signer as _, shares_of};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_tracker::TaskId;
 use tokio::time::{Instant, sleep};
 
@@ -122,7 +122,7 @@ async fn cached(jobs: &Jobs) -> Vec<TaskId> {
         it.about
             .url
             .as_ref()
-            .is_some_and(|url| url.parse::<Address>().is_ok())
+            .is_some_and(|url| url.parse::<DigestAddress>().is_ok())
     });
     all.iter().map(|it| it.task).collect()
 }
@@ -130,7 +130,7 @@ async fn cached(jobs: &Jobs) -> Vec<TaskId> {
 /// Removes a task if it is a share's, whatever an entry has said of it. Returns `false` if it is in use.
 async fn remove(jobs: &Jobs, store: &Store, task: TaskId) -> bool {
     let url = store.about(task).and_then(|about| about.url);
-    if url.is_none_or(|url| url.parse::<Address>().is_err()) {
+    if url.is_none_or(|url| url.parse::<DigestAddress>().is_err()) {
         return true;
     }
     let request = RemoveRequest {

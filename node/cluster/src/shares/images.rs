@@ -4,11 +4,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
-use dfnode_content::image::shared::{FindSharedImages, SharedImage};
+use dfnode_content::image::shared::{SharedImage, SharedImageQuery};
 use dfnode_node::ops::OpError;
 use dfnode_record::Role;
 use dfnode_source::image_names::shown;
-use dfnode_source::share::{Address, Name, Target};
+use dfnode_source::share::{DigestAddress, Name, Target};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ pub(super) fn check_publisher(jobs: &Jobs, actor: &Actor, name: &Name) -> Result
 /// Lets the proxy ask for images.
 pub(super) fn offer(jobs: &Arc<Jobs>) {
     let weak = Arc::downgrade(jobs);
-    jobs.cx.node.offer(move |_, request: FindSharedImages| {
+    jobs.cx.node.offer(move |_, request: SharedImageQuery| {
         let weak = Weak::clone(&weak);
         async move {
             let jobs = weak.upgrade().ok_or_else(OpError::stopping)?;
@@ -82,10 +82,10 @@ pub(super) fn offer(jobs: &Arc<Jobs>) {
 
 async fn find(
     jobs: &Jobs,
-    FindSharedImages {
+    SharedImageQuery {
         repository,
         reference,
-    }: FindSharedImages,
+    }: SharedImageQuery,
 ) -> Result<Vec<SharedImage>, String> {
     let Some(reference) = reference else {
         return Ok(versions_of(jobs, &repository));
@@ -135,7 +135,7 @@ fn versions_of(jobs: &Jobs, repository: &str) -> Vec<SharedImage> {
     let pinned = jobs.values().filter(is_pin_of_images);
     for file in pinned.flat_map(|job| &job.files) {
         if let Ok(
-            address @ Address {
+            address @ DigestAddress {
                 is_folder: true, ..
             },
         ) = file.url.parse()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Role, SecretKey, Signer as _};
-use dfnode_source::share::{Address, Name, Target, VersionLabel};
+use dfnode_source::share::{DigestAddress, Name, Target, VersionLabel};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ pub enum FindShare {
     /// Waits for a while until the name has another version than this.
     Watch(
         #[schemars(with = "String")] Name,
-        #[schemars(with = "Option<String>")] Option<Address>,
+        #[schemars(with = "Option<String>")] Option<DigestAddress>,
     ),
     /// Fails unless the user may move the name.
     Move(#[schemars(with = "String")] Name),
@@ -49,7 +49,7 @@ pub enum FindShare {
 pub struct ShareVersion {
     /// Its address.
     #[schemars(with = "String")]
-    pub address: Address,
+    pub address: DigestAddress,
     /// Whether this host has the file, or the folder's list.
     pub is_here: bool,
     /// Whether the next version may keep its packs: the asking user has shared it here, and all its parts are here.

@@ -31,7 +31,7 @@ pub(crate) use self::images::check as check_image;
 pub use self::images::{CheckImage, IMAGE_REPLICAS};
 pub use self::manage::{FindShare, ListShares, ShareOwner, ShareVersion, ShareView};
 pub(crate) use self::manage::{find, list};
-pub use self::offered_files::{OfferFile, OfferedFile, OfferedFiles};
+pub use self::offered_files::{OfferBatch, OfferFile, OfferFileReply};
 pub(crate) use self::offered_files::{PendingShares, offer_file};
 pub(crate) use self::publish::publish;
 pub use self::publish::{Publish, Published, SharedPart};
@@ -45,8 +45,8 @@ pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<PendingShares> {
     let shares = Arc::new(PendingShares {
         jobs: Arc::clone(jobs),
         offers: offered_files::OffersByUser::default(),
-        renewals: renewals::Renewals::default(),
-        versions: version_retention::Versions::load(data),
+        renewals: renewals::ReplacedShareIds::default(),
+        versions: version_retention::VersionStates::load(data),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),
     });

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dfnode_base::descriptor::{Descriptor, run_aside};
-use dfnode_node::internal_api::{HoldLocation, Offered};
+use dfnode_base::descriptor::{UntrustedFd, run_aside};
+use dfnode_node::internal_api::{AllowedContentLocation, Offered};
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::{Store, UnsavedHold, WriteFailure};
-use dfnode_source::share::{Address, Key, Name};
+use dfnode_source::share::{DigestAddress, Key, Name};
 use dfnode_tracker::TaskId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::renewals::Renewals;
-use super::version_retention::{self, Versions};
+use super::renewals::ReplacedShareIds;
+use super::version_retention::{self, VersionStates};
 use crate::command_author::Actor;
 use crate::error::Error;
 use crate::jobs::Jobs;
@@ -41,15 +41,15 @@ pub struct OfferFile {
     pub copy: bool,
     /// The share of which it is a part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub batch: Option<OfferedFiles>,
+    pub batch: Option<OfferBatch>,
     /// Set by the node.
     #[serde(skip)]
-    pub file: Option<Arc<Descriptor>>,
+    pub file: Option<Arc<UntrustedFd>>,
 }
 
 /// What one command offers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct OfferedFiles {
+pub struct OfferBatch {
     /// A random number that all its files have.
     pub id: u64,
     /// The name whose earlier versions may make room for the copies.
@@ -63,9 +63,9 @@ pub struct OfferedFiles {
 
 /// The reply to [`OfferFile`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct OfferedFile {
+pub struct OfferFileReply {
     /// Its address.
-    pub address: Address,
+    pub address: DigestAddress,
     /// Its length.
     pub length: u64,
     /// Whether the node would still have it after a restart.
@@ -79,8 +79,8 @@ pub struct OfferedFile {
 pub(crate) struct PendingShares {
     pub(super) jobs: Arc<Jobs>,
     pub(super) offers: OffersByUser,
-    pub(super) renewals: Renewals,
-    pub(super) versions: Versions,
+    pub(super) renewals: ReplacedShareIds,
+    pub(super) versions: VersionStates,
     /// A random name for this run of the daemon.
     pub(super) run: String,
     /// Held while a share is written.
@@ -104,20 +104,20 @@ impl PendingShares {
 /// The files that wait for their shares, by user.
 #[derive(Debug, Default)]
 pub(super) struct OffersByUser {
-    users: Mutex<BTreeMap<u32, PendingOffers>>,
+    users: Mutex<BTreeMap<u32, UserOffers>>,
     pub(super) changed: Notify,
 }
 
 #[derive(Debug)]
-struct PendingOffers {
+struct UserOffers {
     last: Instant,
-    files: BTreeMap<TaskId, Offer>,
+    files: BTreeMap<TaskId, PendingFile>,
     /// Each running offer has a reference.
     reads: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
-struct Offer {
+struct PendingFile {
     at: Instant,
     batch: u64,
     /// What it takes of the cache.
@@ -127,7 +127,7 @@ struct Offer {
     refusal: Arc<OnceLock<String>>,
 }
 
-impl PendingOffers {
+impl UserOffers {
     /// The refusal that the waiting files of a batch have in common.
     fn refusal_of(&self, batch: u64) -> Arc<OnceLock<String>> {
         let sibling = self.files.values().find(|it| it.batch == batch);
@@ -135,7 +135,7 @@ impl PendingOffers {
     }
 
     /// Adds a file. Only the newest copies that fit `room` stay safe from eviction, because no share can have more.
-    fn add(&mut self, task: TaskId, offer: Offer, room: u64) {
+    fn add(&mut self, task: TaskId, offer: PendingFile, room: u64) {
         self.files.insert(task, offer);
         let mut copies: Vec<_> = self
             .files
@@ -154,9 +154,9 @@ impl PendingOffers {
 }
 
 impl OffersByUser {
-    fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut PendingOffers) -> T) -> T {
+    fn of_user<T>(&self, uid: u32, work: impl FnOnce(&mut UserOffers) -> T) -> T {
         let mut users = self.users.lock();
-        let waiting = users.entry(uid).or_insert_with(|| PendingOffers {
+        let waiting = users.entry(uid).or_insert_with(|| UserOffers {
             last: Instant::now(),
             files: BTreeMap::new(),
             reads: Arc::new(Semaphore::new(MAX_READS)),
@@ -189,7 +189,7 @@ pub(crate) async fn offer_file(
     shares: Arc<PendingShares>,
     who: Principal,
     request: OfferFile,
-) -> Result<OfferedFile, OpError> {
+) -> Result<OfferFileReply, OpError> {
     let (uid, offers) = (Actor::local(who, None).caller().uid, &shares.offers);
     let file = request.file;
     let file = file.ok_or_else(|| OpError::failed("the request must come with the open file"))?;
@@ -223,7 +223,7 @@ pub(crate) async fn offer_file(
         request.copy || !is_lasting && Box::pin(has_room(&shares, &batch, length)).await;
     let refusal = offers.of_user(uid, |waiting| {
         let refusal = waiting.refusal_of(batch.id);
-        let offer = Offer {
+        let offer = PendingFile {
             batch: batch.id,
             at: Instant::now(),
             copied_bytes: if is_copied { length } else { 0 },
@@ -256,7 +256,7 @@ pub(crate) async fn offer_file(
         offers.end(uid, tasks.into_iter());
         return Err(OpError::failed(notes.join("; ")));
     }
-    Ok(OfferedFile {
+    Ok(OfferFileReply {
         address,
         length,
         is_lasting: is_lasting || is_copied && copied.is_ok(),
@@ -266,7 +266,7 @@ pub(crate) async fn offer_file(
 
 /// Whether copies of a whole batch fit beside the versions that must stay. A copy that nobody has asked for must not get
 /// the share refused.
-async fn has_room(shares: &PendingShares, batch: &OfferedFiles, length: u64) -> bool {
+async fn has_room(shares: &PendingShares, batch: &OfferBatch, length: u64) -> bool {
     let (jobs, bytes) = (&shares.jobs, batch.all_bytes.max(length));
     if check_room(jobs, &[], bytes, &[]).await.is_ok() {
         return true;
@@ -284,11 +284,11 @@ async fn copy(
     shares: &PendingShares,
     store: &Store,
     uid: u32,
-    batch: &OfferedFiles,
+    batch: &OfferBatch,
     task: TaskId,
     notes: &mut Vec<String>,
 ) -> Result<(), Error> {
-    if store.has_whole(task, HoldLocation::OwnCopy) {
+    if store.has_whole(task, AllowedContentLocation::OwnCopy) {
         return Ok(());
     }
     let jobs = &shares.jobs;
@@ -308,10 +308,11 @@ async fn copy(
         |why: &str| Error::Failed(format!("the cache cannot take a copy of it, because {why}"));
     loop {
         let holds = store.holds().len();
-        if store.copy_outside(task).await && store.has_whole(task, HoldLocation::OwnCopy) {
+        if store.copy_outside(task).await && store.has_whole(task, AllowedContentLocation::OwnCopy)
+        {
             return Ok(());
         }
-        if !store.has_whole(task, HoldLocation::MayRefer) {
+        if !store.has_whole(task, AllowedContentLocation::MayRefer) {
             // The later files of a share that is too large push out the earlier ones.
             check_fit(shares, batch.bytes, batch, &ids).await?;
             return Err(failed(
@@ -340,7 +341,7 @@ async fn copy(
 async fn check_fit(
     shares: &PendingShares,
     bytes: u64,
-    batch: &OfferedFiles,
+    batch: &OfferBatch,
     versions: &[u32],
 ) -> Result<(), Error> {
     if let Err(refusal) = check_room(&shares.jobs, &[], bytes, versions).await {
@@ -353,7 +354,7 @@ async fn check_fit(
 }
 
 /// A user's file system may never answer.
-async fn length_of(file: Arc<Descriptor>) -> Option<u64> {
+async fn length_of(file: Arc<UntrustedFd>) -> Option<u64> {
     let (sender, found) = oneshot::channel();
     run_aside(move || drop(sender.send(file.file().metadata())));
     Some(timeout(STAT_TIMEOUT, found).await.ok()?.ok()?.ok()?.len())

@@ -9,7 +9,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::share::MAX_PARTS;
 use dfnode_node::internal_api::ReplicaName;
 use dfnode_record::{SHARE_PREFIX, SecretKey, Signer as _, UnsignedEntry, shares_of};
-use dfnode_source::share::{Address, Name, VersionLabel};
+use dfnode_source::share::{DigestAddress, Name, VersionLabel};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,8 @@ use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::{File, Files, IDS, SourceProgress, feed_key, new_id};
 use crate::entries::share::{
-    KEPT_VERSIONS, MAX_REPLICAS, MAX_TTL, Owner, Share, UNWITNESSED, among, check_blocks, claim,
-    in_effect, rival,
+    KEPT_VERSIONS, MAX_REPLICAS, MAX_TTL, NameOwner, Share, UNWITNESSED, among, check_blocks,
+    claim, in_effect, rival,
 };
 use crate::error::Error;
 use crate::jobs::source::list_writer;
@@ -69,10 +69,10 @@ pub struct Publish {
 pub struct SharedPart {
     /// Its address.
     #[schemars(with = "String")]
-    pub address: Address,
+    pub address: DigestAddress,
     /// The part of the previous version that it replaces.
     #[schemars(skip)]
-    pub base: Option<Address>,
+    pub base: Option<DigestAddress>,
 }
 
 /// The reply to [`Publish`].
@@ -91,7 +91,7 @@ impl Publish {
     }
 
     /// Returns the share's address.
-    fn check(&self) -> Result<Address, String> {
+    fn check(&self) -> Result<DigestAddress, String> {
         let (true, Some(first)) = (self.parts.len() <= MAX_PARTS + 1, self.parts.first()) else {
             return Err(format!("a share has 1 to {MAX_PARTS} parts"));
         };
@@ -286,7 +286,7 @@ fn next_version(
     jobs: &Jobs,
     actor: &Actor,
     request: &Publish,
-    address: Address,
+    address: DigestAddress,
     is_witnessed: bool,
 ) -> Result<Share, Error> {
     let (now, uid) = (unix_millis(), actor.caller().uid);
@@ -305,7 +305,7 @@ fn next_version(
                 .1
                 .label
         }),
-        owner: Owner {
+        owner: NameOwner {
             since: if is_witnessed { now } else { now + UNWITNESSED },
             host: jobs.record.identity.public(),
             uid,

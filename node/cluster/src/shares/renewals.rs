@@ -12,9 +12,9 @@ const MAX_RENEWALS: usize = 4096;
 
 /// Pairs of an old id and a new one, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Renewals(Mutex<VecDeque<(u32, u32)>>);
+pub(super) struct ReplacedShareIds(Mutex<VecDeque<(u32, u32)>>);
 
-impl Renewals {
+impl ReplacedShareIds {
     /// Notes that `new` ends `old`, if it promises all that `old` did.
     pub(super) fn note(&self, old: &Share, new: &Share) {
         if new.follows(old) && new.address == old.address && new.replicas >= old.replicas {
@@ -52,7 +52,7 @@ mod tests {
             replicas,
             ..*Job::example(1, true, 1, 1).shared().spec.share.unwrap()
         };
-        let renewals = Renewals::default();
+        let renewals = ReplacedShareIds::default();
         renewals.note(&share(1, 7, 1), &share(2, 7, 1));
         renewals.note(&share(2, 7, 1), &share(3, 7, 2));
         renewals.note(&share(3, 7, 2), &share(4, 7, 1));

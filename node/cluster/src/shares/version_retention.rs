@@ -36,7 +36,7 @@ const MAX_RETIRED: usize = 64;
 type Version = (Arc<Job>, Share);
 
 /// What this run of the daemon knows of the shares of names.
-pub(super) struct Versions {
+pub(super) struct VersionStates {
     saved: Acknowledged,
     /// Those in effect, by id.
     known: Mutex<BTreeMap<u32, VersionState>>,
@@ -61,7 +61,7 @@ pub(super) struct DroppableVersion {
     view: JobView,
 }
 
-impl Versions {
+impl VersionStates {
     pub(super) fn load(data: &Path) -> Self {
         Self {
             saved: Acknowledged::load(data),

@@ -34,9 +34,9 @@ const MEMORY_MS: u64 = 60_000;
 
 /// When the node was last found short of processor time, in milliseconds since 1970.
 #[derive(Default)]
-pub(super) struct ProcessorCheck(Mutex<Option<u64>>);
+pub(super) struct CpuPressureCheck(Mutex<Option<u64>>);
 
-impl ProcessorCheck {
+impl CpuPressureCheck {
     pub(super) fn finding(&self) -> Option<Finding> {
         let is_current = self
             .0

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dfnode_view::far_apart::{Distances, Sites, short_id};
+use dfnode_view::far_apart::{DistantGroups, NearAndFarPeers, short_id};
 use dfnode_view::problems::{Finding, ProblemKind};
 use dfnode_view::{Names, counted};
 
@@ -15,18 +15,18 @@ const NAMED_GROUPS: usize = 4;
 const NAMED_HOSTS: usize = 4;
 
 /// This host's report, if it has far peers in its zone.
-pub(super) fn own_report(view: &View) -> Vec<Distances> {
+pub(super) fn own_report(view: &View) -> Vec<NearAndFarPeers> {
     let (node, roster) = (&view.cx.node, view.members.roster());
     let mut round_trips = node.hooks().round_trips();
     round_trips.retain(|(peer, _)| {
         let host = roster.get(peer).filter(|it| it.down_since.is_none());
         host.is_some_and(|it| it.member.labels.zone.as_str() == roster.own_zone())
     });
-    Vec::from_iter(Distances::of(&node.peer(), &round_trips))
+    Vec::from_iter(NearAndFarPeers::of(&node.peer(), &round_trips))
 }
 
-pub(super) fn finding(roster: &Roster, sites: &Sites) -> Finding {
-    let Sites {
+pub(super) fn finding(roster: &Roster, sites: &DistantGroups) -> Finding {
+    let DistantGroups {
         groups,
         is_rough,
         least_ms,

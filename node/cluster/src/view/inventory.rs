@@ -18,7 +18,7 @@ use super::packed_files::{self, HostContent};
 use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::jobs::pinned_ids;
-use crate::jobs::shared_folders::{self, SharedFolder};
+use crate::jobs::shared_folders::{self, CachedSharedFolder};
 
 /// The limit on the packed files that the list has one by one.
 const MAX_PACKED_FILES: usize = 50_000;
@@ -65,7 +65,7 @@ fn list(
         counts,
     }: HostContent,
     shares: &BTreeMap<TaskId, BTreeSet<String>>,
-    shared_folders: BTreeMap<String, SharedFolder>,
+    shared_folders: BTreeMap<String, CachedSharedFolder>,
     versions: &[(Arc<Job>, Share)],
     pinned: BTreeSet<TaskId>,
     readers: &[(u32, String, String)],
@@ -114,7 +114,7 @@ struct InventoryBuilder<'a> {
     pinned: BTreeSet<TaskId>,
     /// The number of files of each pack that is listed in their place.
     counts: BTreeMap<TaskId, u32>,
-    shared_folders: BTreeMap<String, SharedFolder>,
+    shared_folders: BTreeMap<String, CachedSharedFolder>,
     /// The repositories of images that need no login.
     public: BTreeSet<String>,
     /// The tasks that need no row for their own URL.

@@ -6,7 +6,7 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::get::Status;
 use dfnode_node::ops::{CountFiles, Principal};
-use dfnode_view::content::{Page, Query, Unnamed};
+use dfnode_view::content::{HiddenFile, Page, Query};
 use dfnode_view::downloads::State;
 use dfnode_view::hosts::{Cache, Load};
 use dfnode_view::traffic::TrafficHistory;
@@ -126,7 +126,7 @@ async fn content(view: &Arc<View>, query: Query, sight: Visibility) -> Page {
         let _permit = permit;
         let (mut found, mut hidden) = (Vec::new(), Vec::new());
         for (pack, entry) in &inventory.packs {
-            match entry.show_or_redact(sight.who, Unnamed::of) {
+            match entry.show_or_redact(sight.who, HiddenFile::of) {
                 Ok(entry) => {
                     let names = || {
                         store
@@ -139,7 +139,7 @@ async fn content(view: &Arc<View>, query: Query, sight: Visibility) -> Page {
             }
         }
         let files = inventory.files.iter();
-        let files = files.map(|file| file.show_or_redact(sight.who, Unnamed::of));
+        let files = files.map(|file| file.show_or_redact(sight.who, HiddenFile::of));
         let files = files.chain(found.iter().map(Ok)).chain(hidden);
         Page::of(&host, files, &query, &sight.known)
     });

@@ -14,7 +14,7 @@ use dfnode_node::internal_api::{Incident, Occurrences, RefreshMetrics};
 use dfnode_node::metrics::Metric;
 use dfnode_node::ops::Principal;
 use dfnode_node::store::disk_bytes;
-use dfnode_view::far_apart::Sites;
+use dfnode_view::far_apart::DistantGroups;
 use dfnode_view::hosts::HostState;
 use dfnode_view::problems::{self, Finding, Problem, ProblemKind, Severity};
 use dfnode_view::query_tree::TIME_LIMIT;
@@ -204,7 +204,7 @@ pub(crate) fn list(view: &View, summary: &Summary, who: Principal) -> Vec<Proble
     ];
     common.retain(|finding| finding.hosts.count > 0);
     let mut all = summary.findings.clone();
-    if let Some(far_apart) = Sites::of(&summary.distances) {
+    if let Some(far_apart) = DistantGroups::of(&summary.distances) {
         // The copies between the sites fill the links that the source needs too.
         all.retain(|it| it.kind != ProblemKind::SlowSource || !far_apart.cost_copies());
         common.push(far_apart::finding(&roster, &far_apart));

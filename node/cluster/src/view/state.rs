@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::cache::{LazyList, RecentQueries};
 use super::clock_skew::ClockCheck;
-use super::cpu_pressure::ProcessorCheck;
+use super::cpu_pressure::CpuPressureCheck;
 use super::inventory::Inventory;
 use super::names::NamesByTask;
 use super::traffic_history::History;
@@ -28,7 +28,7 @@ pub(crate) struct View {
     pub(crate) history: History,
     pub(super) recent: RecentQueries,
     pub(super) clock: ClockCheck,
-    pub(super) processor: ProcessorCheck,
+    pub(super) processor: CpuPressureCheck,
     /// The size and the free space of the cache's disk.
     pub(super) disk: LazyList<Option<(u64, u64)>>,
     /// The members that did not answer the last question for an overview, and when that was.
@@ -52,7 +52,7 @@ impl View {
             data,
             recent: RecentQueries::default(),
             clock: ClockCheck::default(),
-            processor: ProcessorCheck::default(),
+            processor: CpuPressureCheck::default(),
             disk: LazyList::default(),
             silent: Mutex::default(),
             index: LazyList::default(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_node::internal_api::HoldLocation;
+use dfnode_node::internal_api::AllowedContentLocation;
 use dfnode_node::store::{Store, TaskSummary};
 use dfnode_tracker::{Digest, TaskId};
 use dfnode_view::size;
@@ -34,7 +34,7 @@ impl FilesByLength {
             .iter()
             .flat_map(|it| it.tasks.iter().copied())
             .collect();
-        held.retain(|task| store.has_whole(*task, HoldLocation::OwnCopy));
+        held.retain(|task| store.has_whole(*task, AllowedContentLocation::OwnCopy));
         let held = held.into_iter().filter_map(|task| store.summary(task));
         let others = held.filter(|it| !self.may_have(it)).map(|it| it.bytes);
         let most = most.saturating_sub(others.sum());

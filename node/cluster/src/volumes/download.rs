@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::capacity::ROOM_ADVICE;
 use super::layout::HeldVersion;
-use crate::concurrency::InFlight;
+use crate::concurrency::DownloadSemaphore;
 use crate::error::{Error, printable};
 use crate::fetch_and_hold::{self, FetchEvent};
 
@@ -65,7 +65,7 @@ pub(super) async fn all(
         files: wanted.iter().map(|(_, length)| (0, *length)).collect(),
         ..Counts::default()
     };
-    let in_flight = &InFlight::new(wanted.iter().any(|(request, _)| is_web(&request.url)));
+    let in_flight = &DownloadSemaphore::new(wanted.iter().any(|(request, _)| is_web(&request.url)));
     let each = (0..wanted.len()).map(|index| {
         Box::pin(async move {
             let result = loop {

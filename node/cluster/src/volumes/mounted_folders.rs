@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_node::Handle;
 use dfnode_node::get::Caller;
-use dfnode_node::internal_api::{Hold, HoldError, HoldKind, HoldLocation};
+use dfnode_node::internal_api::{AllowedContentLocation, Hold, HoldError, HoldKind};
 use tracing::warn;
 
 use super::layout::{Layout, NAME_DIGITS};
@@ -63,7 +63,9 @@ impl Trees {
             return Err(error);
         }
         if is_new {
-            hooks.secure(&tasks, HoldLocation::OwnCopy).await?;
+            hooks
+                .secure(&tasks, AllowedContentLocation::OwnCopy)
+                .await?;
             let (store, tree) = (hooks.store(), tree.clone());
             let writing = spawn_blocking(move || {
                 let store = store.ok_or_else(|| io::Error::other("the node is stopping"))?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dfnode_api::policy::plain;
 use dfnode_http::Allowlist;
 use dfnode_node::get::GetError;
-use dfnode_node::internal_api::HoldLocation;
+use dfnode_node::internal_api::AllowedContentLocation;
 use dfnode_node::ops::{OpError, Principal};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -122,7 +122,7 @@ impl Volumes {
         };
         // Slow syncs and copies must not hold up other volumes. `add` repeats what fails here.
         let (hooks, large) = (self.jobs.cx.node.hooks(), layout.tasks_over(LARGE_BYTES));
-        let _ = hooks.secure(&large, HoldLocation::OwnCopy).await;
+        let _ = hooks.secure(&large, AllowedContentLocation::OwnCopy).await;
         let trees = self.trees.lock().await;
         if attempt.forgotten.is_cancelled() {
             return Err(unwanted());

@@ -8,15 +8,15 @@ use dfnode_api::policy::plain;
 use dfnode_base::blocking::spawn_blocking;
 use dfnode_base::text::read_bytes;
 use dfnode_content::share::{List, MAX_LIST_BYTES, on_disk};
-use dfnode_content::{ResolvedFiles, Selection, SourceAccess, Target, resolve};
+use dfnode_content::{ResolvedFiles, Selection, SourceAccessor, Target, resolve};
 use dfnode_http::Allowlist;
 use dfnode_http::origin::Origin;
 use dfnode_node::Handle;
 use dfnode_node::get::{Caller, Fetch, GetError};
-use dfnode_node::ops::{ListFolder, OpError, Principal, Recall};
+use dfnode_node::ops::{ListFolder, OpError, Principal, ResolveStale};
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::Hub;
-use dfnode_source::share::{Address, Target as ShareTarget};
+use dfnode_source::share::{DigestAddress, Target as ShareTarget};
 use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
 use url::Url;
 
@@ -43,7 +43,7 @@ pub(super) async fn gather(
         exclude: patterns(&request.exclude)?,
         ..Selection::default()
     };
-    let mut pod = PodAccess {
+    let mut pod = PodSourceAccess {
         node: &jobs.cx.node,
         source: at_usual_hub(&jobs.cx.node, request.source.clone()),
         selection: &selection,
@@ -83,7 +83,7 @@ fn at_usual_hub(node: &Handle, mut source: Fetch) -> Fetch {
 }
 
 /// The version that `url` means, if a pattern matches its address or its name.
-async fn find_share(jobs: &Jobs, url: &Url, allowed: &[String]) -> Result<Address, Error> {
+async fn find_share(jobs: &Jobs, url: &Url, allowed: &[String]) -> Result<DigestAddress, Error> {
     let (allowed, target) = (patterns(allowed)?, url.as_str().parse::<ShareTarget>());
     let target = target.map_err(Error::Invalid)?;
     let is_listed = |url: Url| {
@@ -104,14 +104,14 @@ async fn find_share(jobs: &Jobs, url: &Url, allowed: &[String]) -> Result<Addres
     let (_, share) = found
         .first()
         .ok_or_else(|| share_jobs::not_found(&target))?;
-    Ok(Address {
-        key: Address::of(url).and_then(|it| it.key),
+    Ok(DigestAddress {
+        key: DigestAddress::of(url).and_then(|it| it.key),
         ..share.address
     })
 }
 
 /// One pod's access to the source of its volume.
-struct PodAccess<'a> {
+struct PodSourceAccess<'a> {
     node: &'a Handle,
     source: Fetch,
     selection: &'a Selection,
@@ -121,7 +121,7 @@ struct PodAccess<'a> {
     binds_files: bool,
 }
 
-impl PodAccess<'_> {
+impl PodSourceAccess<'_> {
     fn target(&self) -> Target {
         Target::of_url(&self.source.url, self.source.url.path().ends_with('/'))
     }
@@ -203,7 +203,7 @@ impl PodAccess<'_> {
         })
     }
 
-    async fn read_share(&self, address: Address) -> Result<Layout, Error> {
+    async fn read_share(&self, address: DigestAddress) -> Result<Layout, Error> {
         if !address.is_folder {
             return self.read_file(Fetch::new(address.url())).await;
         }
@@ -242,7 +242,7 @@ impl PodAccess<'_> {
         Ok(Layout { files, items })
     }
 
-    async fn read_list(&self, address: Address) -> Result<List, Error> {
+    async fn read_list(&self, address: DigestAddress) -> Result<List, Error> {
         let wanted = [(Fetch::new(address.url()), None)];
         let cached = download::all(self.node, &wanted, &Progress::default()).await?;
         let store = self.node.hooks().store().ok_or_else(OpError::stopping)?;
@@ -293,7 +293,7 @@ impl PodAccess<'_> {
     }
 }
 
-impl SourceAccess for PodAccess<'_> {
+impl SourceAccessor for PodSourceAccess<'_> {
     type Error = Error;
 
     fn failed(&self, name: String, error: GetError) -> Error {
@@ -324,7 +324,11 @@ impl SourceAccess for PodAccess<'_> {
             .map_err(|error| Error::Source(name, error))?;
         if path.is_empty() && page.is_unconfirmed() {
             let filters = self.selection.filters();
-            if let Some((page, meaning)) = self.node.call(who, Recall { request, filters }).await? {
+            if let Some((page, meaning)) = self
+                .node
+                .call(who, ResolveStale { request, filters })
+                .await?
+            {
                 self.binds_files = meaning.binds_files;
                 return Ok(Some(page));
             }

@@ -9,7 +9,7 @@ mod query;
 mod row;
 mod version;
 
-pub use self::file::{File, Unnamed};
+pub use self::file::{File, HiddenFile};
 pub use self::item::{Item, Kind};
 pub use self::page::{Hidden, MAX_ROWS, Page};
 pub use self::query::Query;

@@ -350,7 +350,7 @@ pub fn map_of(held: &[Range<u64>], length: u64) -> Text {
 /// Where the blocks of one file are.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Spread {
+pub struct BlockDistribution {
     /// The sum of all hosts' digits, for each slice.
     ninths: Vec<u64>,
     /// The hosts that have a part in the file.
@@ -359,7 +359,7 @@ pub struct Spread {
     pub runs: Vec<Run>,
 }
 
-impl Spread {
+impl BlockDistribution {
     /// The spread that consists of one host's run.
     pub fn of(run: Run) -> Self {
         let digits = run.map.bytes().map(|digit| digit.saturating_sub(b'0'));
@@ -414,13 +414,13 @@ mod tests {
         let mut refused = Run::new("a".into(), State::Failed, Progress::default());
         refused.progress.began_unix_ms = Some(1);
         let holder = Run::new("b".into(), State::Holds, Progress::default());
-        let mut spread = Spread::default();
+        let mut spread = BlockDistribution::default();
         for mut run in [refused.clone(), holder] {
             run.map = "9".repeat(CELLS).into();
-            spread.merge(Spread::of(run));
+            spread.merge(BlockDistribution::of(run));
         }
         spread.hide_caches();
-        assert_eq!(spread, Spread::of(refused));
+        assert_eq!(spread, BlockDistribution::of(refused));
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub fn short_id(peer: &PeerId) -> u32 {
 
 /// What a host that has far peers in its zone reports. Hosts are given by their [`short_id`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Distances {
+pub struct NearAndFarPeers {
     /// The host itself, and then its near peers.
     near: Vec<u32>,
     far: Vec<u32>,
@@ -31,7 +31,7 @@ pub struct Distances {
     least_ms: u64,
 }
 
-impl Distances {
+impl NearAndFarPeers {
     /// The report of `host`, which has these shortest round trips within its zone, if any of them is far.
     pub fn of(host: &PeerId, round_trips: &[(PeerId, Duration)]) -> Option<Self> {
         let peers = |is_far| {
@@ -55,7 +55,7 @@ impl Distances {
 
 /// Groups of one zone, each of which is far from all others.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Sites {
+pub struct DistantGroups {
     /// At least two. In a large zone, they are only some of its hosts.
     pub groups: Vec<BTreeSet<u32>>,
     /// Whether the last group has sent no report, and so may be several.
@@ -64,9 +64,9 @@ pub struct Sites {
     pub least_ms: u64,
 }
 
-impl Sites {
+impl DistantGroups {
     /// The groups in the zone of the first report.
-    pub fn of(reports: &[Distances]) -> Option<Self> {
+    pub fn of(reports: &[NearAndFarPeers]) -> Option<Self> {
         let first = reports.first()?;
         let mut joined: Vec<BTreeSet<u32>> = Vec::new();
         for report in reports.iter().rev() {
@@ -125,12 +125,12 @@ mod tests {
             let trip =
                 |other| Duration::from_millis(if site(host) == site(other) { 9 } else { 40 });
             let others = (0..hosts).filter(|it| *it != host);
-            Distances::of(
+            NearAndFarPeers::of(
                 &peer(host),
                 &others.map(|it| (peer(it), trip(it))).collect::<Vec<_>>(),
             )
         };
-        let sites = Sites::of(&(0..reporting).filter_map(report).collect::<Vec<_>>());
+        let sites = DistantGroups::of(&(0..reporting).filter_map(report).collect::<Vec<_>>());
         let hosts_of = |group: BTreeSet<u32>| group.iter().map(|it| it.to_be_bytes()[0]).collect();
         sites
             .into_iter()
@@ -149,15 +149,15 @@ mod tests {
     #[test]
     fn one_side_cannot_tell_the_others_apart() {
         let [one, other] = [1, 2].map(|it| PeerId::from_bytes([it; 32]));
-        let report = |host, peer| Distances::of(&host, &[(peer, FAR)]).expect("a far peer");
+        let report = |host, peer| NearAndFarPeers::of(&host, &[(peer, FAR)]).expect("a far peer");
         let reports = [report(one, other), report(other, one)];
-        let is_rough = |count| Sites::of(&reports[..count]).map(|it| it.is_rough);
+        let is_rough = |count| DistantGroups::of(&reports[..count]).map(|it| it.is_rough);
         assert_eq!([1, 2].map(is_rough), [Some(true), Some(false)]);
     }
 
     #[test]
     fn a_single_distant_host_costs_no_copies() {
-        let sites = |groups: [&[u32]; 2]| Sites {
+        let sites = |groups: [&[u32]; 2]| DistantGroups {
             groups: groups.map(|it| it.iter().copied().collect()).into(),
             is_rough: false,
             least_ms: 40,

@@ -86,11 +86,11 @@ struct Subtree {
     /// The members whose handshake is under way.
     dialing: Vec<PeerId>,
     failed: Vec<PeerId>,
-    state: State,
+    state: SubtreeState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum SubtreeState {
     /// More members are dialed at this time.
     Dialing(Now),
     Asked(PeerId),
@@ -121,7 +121,7 @@ impl ScatterGather {
                 candidates: candidates.into(),
                 dialing: Vec::new(),
                 failed: Vec::new(),
-                state: State::Dialing(now),
+                state: SubtreeState::Dialing(now),
             }
         };
         let ranges = members.chunks(members.len().div_ceil(FAN_OUT).max(1));
@@ -145,10 +145,12 @@ impl ScatterGather {
     /// When [`Self::handle_timeout`] is due. `None` once nothing more can be gathered.
     pub fn poll_timeout(&self, now: Now) -> Option<Now> {
         let due = self.ranges.iter().filter_map(|range| match range.state {
-            State::Dialing(at) if !range.candidates.is_empty() => Some(at.min(self.deadline)),
-            State::Dialing(_) => (!range.dialing.is_empty()).then_some(self.deadline),
-            State::Asked(_) => Some(self.deadline),
-            State::Answered => None,
+            SubtreeState::Dialing(at) if !range.candidates.is_empty() => {
+                Some(at.min(self.deadline))
+            }
+            SubtreeState::Dialing(_) => (!range.dialing.is_empty()).then_some(self.deadline),
+            SubtreeState::Asked(_) => Some(self.deadline),
+            SubtreeState::Answered => None,
         });
         due.min().filter(|_| now < self.deadline)
     }
@@ -156,13 +158,13 @@ impl ScatterGather {
     /// Dials more members of the ranges in which none has connected.
     pub fn handle_timeout(&mut self, now: Now) {
         for range in &mut self.ranges {
-            if matches!(range.state, State::Dialing(at) if at <= now) {
+            if matches!(range.state, SubtreeState::Dialing(at) if at <= now) {
                 let count = range.candidates.len().min(range.dialing.len() + 1);
                 for peer in range.candidates.drain(..count) {
                     range.dialing.push(peer);
                     self.dials.push_back(peer);
                 }
-                range.state = State::Dialing(now + PATIENCE);
+                range.state = SubtreeState::Dialing(now + PATIENCE);
             }
         }
     }
@@ -171,11 +173,11 @@ impl ScatterGather {
     pub fn handle_connected(&mut self, now: Now, peer: PeerId) -> Option<Scope> {
         let range = range_of(&mut self.ranges, peer)?;
         range.dialing.retain(|other| *other != peer);
-        let State::Dialing(_) = range.state else {
+        let SubtreeState::Dialing(_) = range.state else {
             range.candidates.push_front(peer);
             return None;
         };
-        range.state = State::Asked(peer);
+        range.state = SubtreeState::Asked(peer);
         let (first, last) = (*range.members.first()?, *range.members.last()?);
         let known = self
             .suspects
@@ -195,7 +197,7 @@ impl ScatterGather {
     /// Notes that a member has replied for its range.
     pub fn handle_reply(&mut self, peer: PeerId) {
         if let Some(range) = range_of(&mut self.ranges, peer) {
-            range.state = State::Answered;
+            range.state = SubtreeState::Answered;
         }
     }
 
@@ -204,8 +206,10 @@ impl ScatterGather {
         if let Some(range) = range_of(&mut self.ranges, peer) {
             range.dialing.retain(|other| *other != peer);
             range.failed.push(peer);
-            if range.state == State::Asked(peer) || matches!(range.state, State::Dialing(_)) {
-                range.state = State::Dialing(now);
+            if range.state == SubtreeState::Asked(peer)
+                || matches!(range.state, SubtreeState::Dialing(_))
+            {
+                range.state = SubtreeState::Dialing(now);
             }
         }
         self.handle_timeout(now);
@@ -213,7 +217,10 @@ impl ScatterGather {
 
     /// The members for which nobody has replied.
     pub fn silent(&self) -> impl Iterator<Item = PeerId> {
-        let open = self.ranges.iter().filter(|it| it.state != State::Answered);
+        let open = self
+            .ranges
+            .iter()
+            .filter(|it| it.state != SubtreeState::Answered);
         open.flat_map(|range| range.members.iter().copied())
     }
 }

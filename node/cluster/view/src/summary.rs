@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::{self, Page, Query};
 use crate::download_waves;
-use crate::downloads::{self, Download, MAX_RUNS, Spread, State};
-use crate::far_apart::{Distances, MAX_REPORTS};
+use crate::downloads::{self, BlockDistribution, Download, MAX_RUNS, State};
+use crate::far_apart::{MAX_REPORTS, NearAndFarPeers};
 use crate::hosts::{Cache, Host, Load};
 use crate::problems::{self, Finding, MAX_PROBLEMS};
 use crate::sanitized_text::{Names, Text, add, merge_rows};
@@ -98,7 +98,7 @@ pub struct Summary {
     /// What is wrong.
     pub findings: Vec<Finding>,
     /// What the first hosts that have far peers in their zones report.
-    pub distances: Vec<Distances>,
+    pub distances: Vec<NearAndFarPeers>,
     /// The caches.
     pub cache: Cache,
     /// The savings.
@@ -120,7 +120,7 @@ pub struct Summary {
     /// Whether further downloads were left out.
     pub has_more: bool,
     /// The hosts of one download.
-    pub spread: Spread,
+    pub spread: BlockDistribution,
 }
 
 impl Summary {

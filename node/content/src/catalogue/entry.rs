@@ -59,14 +59,14 @@ impl Provenance {
 
 /// A name has one entry of each form for each witness, so no user replaces the entry of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct EntryHeader {
+pub(super) struct EntryKey {
     /// A [key](crate::Target::key).
     pub(super) name: String,
     pub(super) form: EntryKind,
     pub(super) witness: Provenance,
 }
 
-impl EntryHeader {
+impl EntryKey {
     pub(super) fn new(name: String, form: EntryKind, witness: &Provenance) -> Self {
         let witness = witness.clone();
         Self {
@@ -125,7 +125,7 @@ pub(super) fn encode(
 /// An entry whose items are still on disk.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
-    pub(super) head: EntryHeader,
+    pub(super) head: EntryKey,
     /// When the source said it, which is the time of the file.
     pub(super) unix_ms: u64,
     pub(super) path: PathBuf,

@@ -15,7 +15,7 @@ use dfnode_base::{folder, simulated};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::entry::{self, END, Entry, EntryHeader, EntryKind, Item};
+use super::entry::{self, END, Entry, EntryKey, EntryKind, Item};
 
 /// The limit on the size of all entries together. Users' entries are removed first, and older ones before newer ones.
 const MAX_BYTES: u64 = 256 << 20;
@@ -64,7 +64,7 @@ impl EntryStore {
     }
 
     /// The entry that `head` would replace.
-    pub(super) fn get(&self, head: &EntryHeader) -> Option<Entry> {
+    pub(super) fn get(&self, head: &EntryKey) -> Option<Entry> {
         Entry::read(self.path_of(head))
     }
 
@@ -76,7 +76,7 @@ impl EntryStore {
     /// Writes what was true at `unix_ms`, unless the entry is newer. It `is_whole` if there are no other items.
     pub(super) fn put(
         &self,
-        head: &EntryHeader,
+        head: &EntryKey,
         items: &[Item],
         is_whole: bool,
         unix_ms: u64,
@@ -87,7 +87,7 @@ impl EntryStore {
     /// Like [`Self::put`], for items that need not all be in memory.
     pub(super) fn put_each(
         &self,
-        head: &EntryHeader,
+        head: &EntryKey,
         items: impl IntoIterator<Item: Borrow<Item>>,
         is_whole: bool,
         unix_ms: u64,
@@ -114,7 +114,7 @@ impl EntryStore {
     /// A caller can send any cursor, so a page counts only if the page before it has named that cursor as the `next`.
     pub(super) fn put_page(
         &self,
-        head: &EntryHeader,
+        head: &EntryKey,
         items: &[Item],
         cursor: Option<&str>,
         next: Option<&str>,
@@ -141,7 +141,7 @@ impl EntryStore {
     }
 
     /// Adds an item. Repeated paths are dropped each time that the entry's size passes a power of two.
-    pub(super) fn add(&self, head: &EntryHeader, item: Item) -> io::Result<()> {
+    pub(super) fn add(&self, head: &EntryKey, item: Item) -> io::Result<()> {
         let (mut room, path, mut bytes) = (self.room.lock(), self.path_of(head), Vec::new());
         entry::encode([item], &mut bytes)?;
         if let Some(old) = Entry::read(path.clone()) {
@@ -170,7 +170,7 @@ impl EntryStore {
         let _ = fs::remove_file(&entry.path);
     }
 
-    fn path_of(&self, head: &EntryHeader) -> PathBuf {
+    fn path_of(&self, head: &EntryKey) -> PathBuf {
         let (name, mut head) = (hash(head.name.as_bytes()), head.clone());
         if let EntryKind::Version(version) = &mut head.form {
             version.clear();

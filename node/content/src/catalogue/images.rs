@@ -18,7 +18,7 @@ use ring::digest::{SHA256, digest};
 use url::Url;
 
 use super::Catalogue;
-use super::entry::{Entry, EntryHeader, EntryKind, Item, Provenance};
+use super::entry::{Entry, EntryKey, EntryKind, Item, Provenance};
 use super::entry_store::EntryStore;
 use super::unwanted_names::{self, LookupOnly};
 use crate::image::ImageName;
@@ -231,8 +231,8 @@ pub(super) fn roots(shelf: &EntryStore, mut manifests: Vec<ImageName>) -> Vec<Im
 }
 
 /// Returns the head of an image's entry. An image's name includes its registry, so all callers share one witness.
-pub(super) fn head(name: String, form: EntryKind) -> EntryHeader {
-    EntryHeader::new(name, form, &Provenance::default())
+pub(super) fn head(name: String, form: EntryKind) -> EntryKey {
+    EntryKey::new(name, form, &Provenance::default())
 }
 
 pub(super) fn put_tag(

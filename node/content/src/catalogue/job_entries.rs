@@ -7,7 +7,7 @@ use dfnode_node::get::Fetch;
 use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
-use super::entry::{EntryHeader, EntryKind, Item, Provenance, below};
+use super::entry::{EntryKey, EntryKind, Item, Provenance, below};
 use super::entry_store::EntryStore;
 use super::listings::{put_branch, relative, source_of};
 use super::{Catalogue, images, unwanted_names};
@@ -17,7 +17,7 @@ use crate::target::{key_of_place, key_of_url};
 /// What one name of a job stood for on the asking host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Resolved {
+pub struct NameResolution {
     /// Its [key](Target::key).
     pub name: String,
     /// The digest or the commit.
@@ -50,7 +50,7 @@ struct KeyedFiles {
 }
 
 impl KeyedFiles {
-    fn new(files: JobFiles, names: &[Resolved]) -> Self {
+    fn new(files: JobFiles, names: &[NameResolution]) -> Self {
         let keys = names.iter().filter_map(listed_key);
         let mut positions: BTreeMap<_, _> = keys.map(|it| (it, Vec::new())).collect();
         for (at, file) in (0..).map_while(&files).enumerate() {
@@ -76,7 +76,7 @@ fn keyed((url, task, length): JobFile) -> Option<JobFile> {
 }
 
 /// The key under which a job lists the files of a name. Their URLs name no revision.
-fn listed_key(resolved: &Resolved) -> Option<String> {
+fn listed_key(resolved: &NameResolution) -> Option<String> {
     Some(match resolved.name.parse::<Target>().ok()?.place() {
         Some(place) => key_of_place(&place.at(place.hub.default_revision(), &place.path)),
         None => resolved.name.clone(),
@@ -89,7 +89,7 @@ impl Catalogue {
     #[dfnode_base::compiled_once]
     pub async fn saw_job(
         &self,
-        names: Vec<Resolved>,
+        names: Vec<NameResolution>,
         files: JobFiles,
         unix_ms: u64,
         has_ended: bool,
@@ -144,12 +144,12 @@ impl Catalogue {
     }
 
     /// Describes a folder or a part of a model for the hosts of a job. `request` has its credentials and its endpoint.
-    pub fn describe(target: &Target, request: &Fetch) -> Resolved {
-        Resolved {
+    pub fn describe(target: &Target, request: &Fetch) -> NameResolution {
+        NameResolution {
             name: target.key(),
             source: source_of(&request.url),
             is_public: !request.has_credentials(),
-            ..Resolved::default()
+            ..NameResolution::default()
         }
     }
 }
@@ -157,7 +157,7 @@ impl Catalogue {
 fn put_job(
     shelf: &EntryStore,
     target: &Target,
-    resolved: &Resolved,
+    resolved: &NameResolution,
     files: &KeyedFiles,
     unix_ms: u64,
 ) -> io::Result<()> {
@@ -185,7 +185,7 @@ fn put_job(
         if let Some(file) = files.at_or_below(&listed).find(|it| it.0 == listed) {
             let top = key_of_place(&place.at(&place.revision, ""));
             return shelf.add(
-                &EntryHeader::new(top, EntryKind::Asked, &witness),
+                &EntryKey::new(top, EntryKind::Asked, &witness),
                 item(&target.family(), file),
             );
         }
@@ -198,7 +198,7 @@ fn put_job(
         return Ok(());
     }
     shelf.put_each(
-        &EntryHeader::new(name, EntryKind::Job, &witness),
+        &EntryKey::new(name, EntryKind::Job, &witness),
         items,
         !resolved.is_filtered,
         unix_ms,

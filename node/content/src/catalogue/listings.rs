@@ -12,7 +12,7 @@ use dfnode_tracker::TaskId;
 use futures::future::BoxFuture;
 use url::Url;
 
-use super::entry::{Entry, EntryHeader, EntryKind, Item, Provenance, below};
+use super::entry::{Entry, EntryKey, EntryKind, Item, Provenance, below};
 use super::entry_store::EntryStore;
 use super::{Catalogue, unwanted_names};
 use crate::target::{key_of_place, key_of_url};
@@ -35,7 +35,7 @@ impl Observer for Catalogue {
                 return;
             };
             let top = key_of_place(&place.at(&place.revision, ""));
-            let head = EntryHeader::new(top, EntryKind::Asked, &witness(user, &request));
+            let head = EntryKey::new(top, EntryKind::Asked, &witness(user, &request));
             self.local.localise(&mut request).await;
             let item = Item {
                 path: relative(&head.name, key_of_place(&place)),
@@ -112,7 +112,7 @@ impl Catalogue {
             }
             place
         });
-        let head = EntryHeader::new(
+        let head = EntryKey::new(
             place.as_ref().map_or_else(|| target.key(), key_of_place),
             form,
             &witness,
@@ -174,7 +174,7 @@ pub(super) fn put_branch(
         key_of_place(&place.at(branch, "")),
         EntryKind::Version(place.revision.clone()),
     );
-    shelf.put(&EntryHeader::new(name, form, witness), &[], false, unix_ms)
+    shelf.put(&EntryKey::new(name, form, witness), &[], false, unix_ms)
 }
 
 fn item_of(folder: &str, request: &Fetch, hub: Option<&HubPath>, listed: &Listed) -> Item {

@@ -67,7 +67,7 @@ use tracing::debug;
 
 pub use self::cache_match::Presence;
 use self::entry_store::EntryStore;
-pub use self::job_entries::{JobFile, JobFiles, Resolved};
+pub use self::job_entries::{JobFile, JobFiles, NameResolution};
 pub use self::named_versions::{NamedVersion, VersionFile};
 pub use self::presence::look_for;
 pub(crate) use self::unwanted_names::LookupOnly;
@@ -83,7 +83,7 @@ const RENEWAL: Duration = Duration::from_mins(1);
 
 /// The version of a name that this host has numbered last.
 #[derive(Debug, Clone)]
-struct LastVersion {
+struct LastNumberedVersion {
     version: String,
     /// When the source was asked.
     asked: Instant,
@@ -100,7 +100,7 @@ pub struct Catalogue {
     public: ExpiringMap<String>,
     /// The proxy's listeners, `get` and jobs take turns to number the versions of a name.
     numbering: KeyedLocks<[u8; 32]>,
-    sightings: ExpiringMap<[u8; 32], LastVersion>,
+    sightings: ExpiringMap<[u8; 32], LastNumberedVersion>,
     /// The notes of images that the proxy and jobs have yet to write.
     pub(crate) pending: PendingNotes,
 }

@@ -10,7 +10,7 @@ mod model_check;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use dfnode_api::stale_if_error::{FallbackReason, StaleResolution};
+use dfnode_api::stale_if_error::{OlderVersionReason, StaleResolution};
 
 /// What a job adds to its number. A host that is cut off never counts that far, so only a host that knew of the job can
 /// outrank it.
@@ -131,9 +131,9 @@ impl VersionChooser {
             may_be_outdated: passed_over.is_some(),
             passed_over,
             obstacle: match self.lacking.first() {
-                _ if self.blocked.is_some() => FallbackReason::Blocked,
-                Some(Some(count)) => FallbackReason::Lacks(*count),
-                Some(None) | None => FallbackReason::Unlisted,
+                _ if self.blocked.is_some() => OlderVersionReason::Blocked,
+                Some(Some(count)) => OlderVersionReason::Lacks(*count),
+                Some(None) | None => OlderVersionReason::Unlisted,
             },
         })
     }

@@ -8,7 +8,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use tempfile::TempDir;
 
 use super::cache_match::EntryVisibility;
-use super::entry::{EntryHeader, EntryKind, Item, Provenance};
+use super::entry::{EntryKey, EntryKind, Item, Provenance};
 use super::entry_store::EntryStore;
 use super::named_versions::counts_for_operators;
 
@@ -18,8 +18,8 @@ fn shelf() -> (TempDir, EntryStore) {
     (folder, shelf)
 }
 
-fn head(name: &str, form: EntryKind) -> EntryHeader {
-    EntryHeader::new(name.to_owned(), form, &Provenance::default())
+fn head(name: &str, form: EntryKind) -> EntryKey {
+    EntryKey::new(name.to_owned(), form, &Provenance::default())
 }
 
 fn item(path: &str) -> Item {

@@ -12,4 +12,4 @@ pub use self::login::RegistryLogin;
 pub use self::manifest::{ImagePart, listed as listed_parts};
 pub use self::name::{DOCKER_HUB, ImageName, ParseImageError};
 pub use self::reader::ImageReader;
-pub use self::stored_logins::StoredLogin;
+pub use self::stored_logins::LoginSearchResult;

@@ -24,10 +24,12 @@ use super::name::ImageName;
 use crate::catalogue::LookupOnly;
 use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, AuthorizationResult};
-use crate::registry::outage_notes::{self, AnonymousToken};
+use crate::registry::outage_notes::{self, HasAnonymousToken};
 use crate::registry::stale_if_error::StaleMarker;
-use crate::registry::{Base, ContentPath, RegistryState, job_notes, manifest, probe, tag_history};
-use crate::upstream::credential::{Credential, for_source};
+use crate::registry::{
+    BaseUrl, ContentPath, RegistrySession, job_notes, manifest, probe, tag_history,
+};
+use crate::upstream::credential::{CredentialFingerprint, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
 
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
@@ -40,7 +42,7 @@ const UNREADABLE: &str = "the manifest is too long, or broke off";
 
 /// Reads one image on behalf of one user.
 pub struct ImageReader {
-    registries: Arc<RegistryState>,
+    registries: Arc<RegistrySession>,
     name: ImageName,
     login: RegistryLogin,
     authorization: Mutex<Authorization>,
@@ -69,7 +71,7 @@ impl ImageReader {
         let own = node.sources().own_listeners();
         if allowlist.is_none()
             && name.url().and_then(|url| own.find(&url)).is_some()
-            && let Some(mirror) = Base::of_url(&config.mirror_upstream)
+            && let Some(mirror) = BaseUrl::of_url(&config.mirror_upstream)
         {
             name.origin = mirror.origin;
             name.folder.insert_str(0, &mirror.prefix);
@@ -79,7 +81,7 @@ impl ImageReader {
             what: error.to_string(),
         })?;
         Ok(Self {
-            registries: RegistryState::new(Arc::new(client)),
+            registries: RegistrySession::new(Arc::new(client)),
             name,
             authorization: Mutex::new(Authorization::new(&login)),
             login,
@@ -224,7 +226,7 @@ impl ImageReader {
         loop {
             let request = self.get(&target).await?;
             let credential =
-                Credential::of(request.headers(), registries.authorizations.hash_key());
+                CredentialFingerprint::of(request.headers(), registries.authorizations.hash_key());
             // A remembered authorization would not show that the token has expired.
             let key = registries.authorizations.key(credential, origin, &target);
             registries.authorizations.remove(key);
@@ -316,7 +318,7 @@ impl ImageReader {
             request = request.header(AUTHORIZATION, value);
         }
         if self.login == RegistryLogin::Anonymous && self.unknown_realm.get().is_none() {
-            request = request.extension(AnonymousToken);
+            request = request.extension(HasAnonymousToken);
         }
         if self.is_lookup {
             request = request.extension(LookupOnly);

@@ -1,7 +1,7 @@
 //! Images that were shared without a registry. Each tag is the name of a shared folder in OCI layout, and the label of
 //! each version is the digest of its manifest.
 
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use serde::{Deserialize, Serialize};
 
 /// The media types of OCI's manifests.
@@ -19,7 +19,7 @@ pub const MAX_MANIFEST_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Lists versions of a repository's shared images, the newest first. The error says why they may not be pulled.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct FindSharedImages {
+pub struct SharedImageQuery {
     /// The repository, without the registry.
     pub repository: String,
     /// Only the version that this tag or digest means now. The node asks other hosts, and waits briefly for a new one.
@@ -30,7 +30,7 @@ pub struct FindSharedImages {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SharedImage {
     /// The address of its folder.
-    pub address: Address,
+    pub address: DigestAddress,
     /// Its tag, and the digest of its manifest or index. A version that only a pin keeps has none.
     pub tagged: Option<(String, String)>,
 }

@@ -25,7 +25,7 @@ const TOKEN_USER: &str = "<token>";
 
 /// The outcome of the search for an image's login.
 #[derive(Debug, Default)]
-pub struct StoredLogin {
+pub struct LoginSearchResult {
     /// The login, which is anonymous if none was found.
     pub login: RegistryLogin,
     /// The files and helpers that could not be used, each with its cause. A public image needs none of them.
@@ -37,14 +37,14 @@ pub struct StoredLogin {
 /// Go's programs write `null` for what they lack.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Logins {
-    auths: Option<BTreeMap<String, Stored>>,
+struct AuthFile {
+    auths: Option<BTreeMap<String, AuthEntry>>,
     cred_helpers: Option<BTreeMap<String, String>>,
     creds_store: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Stored {
+struct AuthEntry {
     auth: Option<String>,
     #[serde(alias = "Username")]
     username: Option<String>,
@@ -64,7 +64,7 @@ struct LoginSearch {
     misses: Vec<String>,
 }
 
-impl StoredLogin {
+impl LoginSearchResult {
     /// Takes the login for `image` from the first of the usual files that has one.
     #[dfnode_base::compiled_once]
     pub async fn find(image: &ImageName) -> Self {
@@ -128,7 +128,7 @@ fn usual_files() -> Vec<PathBuf> {
 }
 
 impl LoginSearch {
-    fn read(&mut self, file: &Path) -> Option<Logins> {
+    fn read(&mut self, file: &Path) -> Option<AuthFile> {
         let name = file.display();
         match std::fs::File::open(file).and_then(|file| text::read(file, MAX_FILE_BYTES)) {
             Ok(text) if text.trim().is_empty() => self.misses.push(format!("{name} is empty")),
@@ -212,7 +212,7 @@ impl LoginSearch {
     }
 }
 
-impl Stored {
+impl AuthEntry {
     fn login(self) -> Result<Option<RegistryLogin>, &'static str> {
         let given = |text: Option<String>| text.filter(|it| !it.is_empty());
         if let Some(token) = given(self.identitytoken) {
@@ -279,7 +279,7 @@ async fn ask_helper(program: &str, registry: &str) -> Result<Option<RegistryLogi
     let output = output.map_err(|error| format!("cannot be run: {error}"))?;
     let text = text::decode(&output.stdout).unwrap_or_default();
     if output.status.success() {
-        let stored: Stored = serde_json::from_str(&text).map_err(|_| "gave no login in JSON")?;
+        let stored: AuthEntry = serde_json::from_str(&text).map_err(|_| "gave no login in JSON")?;
         Ok(stored.login()?)
     } else if text.contains("credentials not found") {
         Ok(None)
@@ -295,11 +295,11 @@ mod tests {
 
     use super::*;
 
-    async fn find(file: &[u8], image: &str) -> StoredLogin {
+    async fn find(file: &[u8], image: &str) -> LoginSearchResult {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("config.json");
         std::fs::write(&path, file).unwrap();
-        StoredLogin::find_in(&[path], &image.parse().unwrap()).await
+        LoginSearchResult::find_in(&[path], &image.parse().unwrap()).await
     }
 
     #[tokio::test]

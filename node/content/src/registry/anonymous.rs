@@ -95,7 +95,7 @@ async fn fetch_token_for(
     }
 }
 
-/// Where a response sends its client for a token. Only a [known](crate::upstream::tokens::Tokens::learn) server
+/// Where a response sends its client for a token. Only a [known](crate::upstream::tokens::TokenRequests::learn) server
 /// counts, so that no registry makes the node fetch a secret for it.
 pub(crate) fn token_url(client: &Client, status: StatusCode, headers: &HeaderMap) -> Option<Url> {
     let challenges = headers.get_all(WWW_AUTHENTICATE).iter();

@@ -5,14 +5,14 @@ use url::Url;
 
 /// An origin, and the path below which it serves a registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Base {
+pub struct BaseUrl {
     /// The server.
     pub origin: Origin,
     /// Empty, or segments that each begin with a slash.
     pub prefix: String,
 }
 
-impl Base {
+impl BaseUrl {
     /// A final `/v2` is optional, as in the mirrors of container engines.
     pub fn of_url(url: &Url) -> Option<Self> {
         let path = url.path().trim_end_matches('/');
@@ -31,7 +31,7 @@ mod tests {
     fn the_prefix_ends_before_the_api() {
         for (path, prefix) in [("", ""), ("/v2/", ""), ("/a/b/", "/a/b"), ("/a/v2", "/a")] {
             let url = format!("https://r.example{path}").parse().unwrap();
-            assert_eq!(Base::of_url(&url).unwrap().prefix, prefix);
+            assert_eq!(BaseUrl::of_url(&url).unwrap().prefix, prefix);
         }
     }
 }

@@ -7,7 +7,7 @@ use dfnode_http::origin::Origin;
 use dfnode_http::{AUTHORIZATION_TTL, AUTHORIZATION_TTL_SOURCE_DOWN, ExpiringMap};
 use dfnode_node::ambient;
 
-use crate::upstream::credential::Credential;
+use crate::upstream::credential::CredentialFingerprint;
 
 /// Maximum number of entries. The oldest are evicted first.
 const MAX_AUTHORIZATIONS: usize = 64 * 1024;
@@ -40,7 +40,7 @@ impl AuthorizationCache {
     }
 
     /// Computes a cache key. `target` is the path with its query, which may select the registry behind a mirror.
-    pub fn key(&self, credential: Credential, origin: &Origin, target: &str) -> Key {
+    pub fn key(&self, credential: CredentialFingerprint, origin: &Origin, target: &str) -> Key {
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         hasher.update(credential.as_bytes());
         for field in [origin.to_string().as_str(), target] {
@@ -89,7 +89,7 @@ mod tests {
     ) -> Key {
         let mut headers = HeaderMap::new();
         headers.insert("authorization", authorization.parse().unwrap());
-        let credential = Credential::of(&headers, authorizations.hash_key());
+        let credential = CredentialFingerprint::of(&headers, authorizations.hash_key());
         let origin = Origin::of_uri(&origin.parse().unwrap()).unwrap();
         authorizations.key(credential, &origin, target)
     }

@@ -15,9 +15,9 @@ use tracing::debug;
 
 use super::authorization_cache::Key;
 use super::probe::ProbeResponse;
-use super::stale_if_error::{HasAlternative, Responder, WasAuthorized};
+use super::stale_if_error::{AnsweredBy, HasAlternative, WasAuthorized};
 use super::timeouts::ArrivalTime;
-use super::{ContentPath, RegistryState, outage_notes, probe};
+use super::{ContentPath, RegistrySession, outage_notes, probe};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, url_of};
 
@@ -50,7 +50,7 @@ pub enum AuthorizationResult {
 /// blob's beginning instead of one byte, and leaves the response to the node.
 #[dfnode_base::compiled_once]
 pub async fn check(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
@@ -84,8 +84,8 @@ pub async fn check(
     let send = || send(&registries.client, origin, &question, path, claim);
     let asking = probe::ask(registries, origin, &marked, deadline, send);
     let answered = match Box::pin(asking).await {
-        Responder::Registry(answered) => *answered,
-        Responder::Notes(content) => {
+        AnsweredBy::Registry(answered) => *answered,
+        AnsweredBy::Notes(content) => {
             return AuthorizationResult::Noted {
                 length: content.length,
             };
@@ -152,7 +152,7 @@ async fn send(
 /// How old an authorization may be. It includes the blob's length, which the registry may have given wrongly. So a pull
 /// of a whole blob asks again, unless the cache has all of it and the two lengths can be compared.
 fn max_age(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
@@ -183,7 +183,7 @@ pub fn holds_for_any_range(answer: &Response<Body>) -> bool {
     }
 }
 
-fn refuse(registries: &RegistryState, key: Key, mut last: FinalResponse) -> AuthorizationResult {
+fn refuse(registries: &RegistrySession, key: Key, mut last: FinalResponse) -> AuthorizationResult {
     registries.authorizations.remove(key);
     // The client must see redirects itself. Other statuses may apply only to the one-byte range.
     if last.was_redirected() || !holds_for_any_range(&last.answer) {

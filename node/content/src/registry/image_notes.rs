@@ -43,7 +43,7 @@ const MAX_BURST: usize = 8192;
 
 /// A manifest or blob.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DescribedContent {
+pub struct ContentDescriptor {
     /// Its digest.
     pub digest: String,
     pub(crate) length: u64,
@@ -55,7 +55,7 @@ pub struct DescribedContent {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageNote {
     /// `None` if the note only withdraws a public one.
-    pub(crate) content: Option<DescribedContent>,
+    pub(crate) content: Option<ContentDescriptor>,
     /// The [repository](NoteKey::repository) that gave it without a login.
     pub(crate) public_in: Option<String>,
     /// Whether the registry has said if this is public. Releases up to 0.5.0 let a manifest's answer stand for its parts.
@@ -118,7 +118,7 @@ pub(super) fn repository_hash(prefix: &str, query: &str, repository: &str) -> St
     hex::encode(&blake3::hash(name.as_bytes()).as_bytes()[..16])
 }
 
-/// Whether the [name](Images::name_of) `image` is in the repository with this hash.
+/// Whether the [name](RecentPullState::name_of) `image` is in the repository with this hash.
 fn is_in(image: &str, hash: &str) -> bool {
     let (host, rest) = image.split_once('/').unwrap_or_default();
     let repository = rest.split(':').next().unwrap_or_default();
@@ -163,7 +163,7 @@ pub(crate) struct ObservedResponse {
     /// Whether `--outage-pulls all` was set when the client asked.
     pub(crate) is_for_all: bool,
     /// `None` if the client was refused.
-    pub(crate) given: Option<DescribedContent>,
+    pub(crate) given: Option<ContentDescriptor>,
     /// Whether the refusal was a denial, and not a mere 404.
     pub(crate) is_denied: bool,
     pub(crate) at: Instant,
@@ -195,7 +195,7 @@ fn part(origin: &Origin, path: ContentPath<'_>, digest: &str) -> Part {
 }
 
 /// A client's short-lived knowledge of images. The lasting part is in the node's notes.
-pub struct Images {
+pub struct RecentPullState {
     /// A registry is listed while a task notes its sightings.
     waiting: Mutex<BTreeMap<Origin, Vec<ObservedResponse>>>,
     /// Signals that a refusal has joined a queue.
@@ -209,7 +209,7 @@ pub struct Images {
     pub(crate) unnoted: ExpiringMap<Origin>,
 }
 
-impl Images {
+impl RecentPullState {
     pub(crate) const fn new() -> Self {
         Self {
             waiting: Mutex::new(BTreeMap::new()),
@@ -331,7 +331,7 @@ impl ImagePart {
             let ImageNote {
                 content, public_in, ..
             } = ImageNote::of(&note)?;
-            let DescribedContent { digest, length, .. } =
+            let ContentDescriptor { digest, length, .. } =
                 content.filter(|_| !note.label.is_empty())?;
             Some(Self {
                 is_image_public: public_in
@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn a_record_keeps_its_bytes() {
         let record = ImageNote {
-            content: Some(DescribedContent {
+            content: Some(ContentDescriptor {
                 digest: "d".to_owned(),
                 length: 1,
                 media_type: "m".to_owned(),
@@ -372,7 +372,7 @@ mod tests {
 
     #[test]
     fn a_burst_of_pulls_is_noted_whole() {
-        let images = Images::new();
+        let images = RecentPullState::new();
         for (url, kept) in [("http://a/", MAX_BURST), ("http://b/", MAX_WAITING)] {
             let origin = Origin::of_url(&url.parse().unwrap()).unwrap();
             for _ in 0..=kept {

@@ -6,14 +6,14 @@ use dfnode_node::notes::{Note, Reach};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::RegistryState;
+use super::RegistrySession;
 use super::image_notes::{INDEX, ImageNote, REGISTRY_NOTE, for_all_note, note_name};
 use crate::catalogue::notes::version_claims::HAS_CLAIM;
 use crate::upstream::ANSWER_LIMIT;
 
 /// Waits for the notes of the reads so far. Returns whether they keep the `image` at this path from being served.
 pub(crate) async fn is_private(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     image: &str,
 ) -> Option<bool> {
@@ -33,7 +33,7 @@ pub(crate) async fn is_private(
 /// `image` is the path of the image, and `parts` are those of its digests, the named one first. `registries` must have
 /// served only this image.
 pub(crate) async fn notes(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     image: &str,
     parts: &[String],

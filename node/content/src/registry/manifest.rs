@@ -10,16 +10,16 @@ use dfnode_api::policy::Blocked;
 use dfnode_http::origin::Origin;
 use dfnode_http::{Body, classify, copy};
 use dfnode_node::get::{GetRequest, SourcePolicy, StreamError};
-use dfnode_tracker::{BackToSource, Digest};
+use dfnode_tracker::{BackToSourceReason, Digest};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::image_notes::DescribedContent;
-use super::stale_if_error::{self, HasAlternative, Responder};
-use super::{ContentPath, RegistryState, outage_notes, probe};
+use super::image_notes::ContentDescriptor;
+use super::stale_if_error::{self, AnsweredBy, HasAlternative};
+use super::{ContentPath, RegistrySession, outage_notes, probe};
 use crate::catalogue::Catalogue;
 use crate::image::manifest::Manifest;
 use crate::upstream::credential::for_source;
@@ -48,7 +48,7 @@ pub enum ManifestError {
 /// Returns the verified manifest that `request` names, with the registry's headers.
 #[dfnode_base::compiled_once]
 pub async fn fetch(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
@@ -62,8 +62,8 @@ pub async fn fetch(
     let asking = probe::ask(registries, origin, request, deadline, send);
     let asked = Instant::now();
     let (mut answer, source) = match Box::pin(asking).await {
-        Responder::Notes(content) => (stale_if_error::head_of(&content), SourcePolicy::Never),
-        Responder::Registry(answered) => match *answered {
+        AnsweredBy::Notes(content) => (stale_if_error::head_of(&content), SourcePolicy::Never),
+        AnsweredBy::Registry(answered) => match *answered {
             Ok(last) => (last.answer, SourcePolicy::Auto),
             Err(error) if error.is_unreachable() || error.is_untrusted() => {
                 return Err(ManifestError::Unreachable(error));
@@ -126,7 +126,7 @@ pub async fn fetch(
 
 /// Repeats `question` as a GET for a registry that names no digest. Returns the head that another registry would send.
 async fn head_by_hashing(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     question: &Request<()>,
 ) -> Option<Response<Body>> {
@@ -147,11 +147,11 @@ async fn head_by_hashing(
 
 /// Enters the manifest that `request` has got in the catalogue, and notes it for outages if the registry has named it.
 pub(crate) async fn remember(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
     path: ContentPath<'_>,
-    content: DescribedContent,
+    content: ContentDescriptor,
     bytes: &Bytes,
     is_confirmed: bool,
 ) {
@@ -180,7 +180,7 @@ pub(crate) async fn remember(
 
 /// `delay` is the time that the registry has just needed.
 async fn read(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     get: GetRequest,
     length: u64,
     delay: Duration,
@@ -199,7 +199,7 @@ async fn read(
                 let waited = began.elapsed();
                 if delay + waited + patience > MAX_WAIT
                     || hooks
-                        .allow_back_to_source(None, BackToSource::Stall { waited, patience })
+                        .allow_back_to_source(None, BackToSourceReason::Stall { waited, patience })
                         .await
                 {
                     return Err(StreamError::Stalled(patience));

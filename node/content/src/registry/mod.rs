@@ -23,29 +23,29 @@ pub mod timeouts;
 
 use std::sync::Arc;
 
-pub use self::api_root::Base;
+pub use self::api_root::BaseUrl;
 use self::authorization_cache::{AuthorizationCache, Key};
-use self::image_notes::Images;
+use self::image_notes::RecentPullState;
 pub use self::path::{ContentPath, tasks_at};
 use crate::upstream::{Client, KeyedLocks};
 
 /// What one [`Client`] has lately learned from registries.
-pub struct RegistryState {
+pub struct RegistrySession {
     pub(crate) client: Arc<Client>,
     /// The blobs that they gave to each caller.
     pub authorizations: AuthorizationCache,
     authorizing: KeyedLocks<Key>,
     /// The images that are being pulled.
-    pub images: Images,
+    pub images: RecentPullState,
 }
 
-impl RegistryState {
+impl RegistrySession {
     /// Starts without any knowledge.
     pub fn new(client: Arc<Client>) -> Arc<Self> {
         Arc::new(Self {
             authorizations: AuthorizationCache::new(client.node.metrics().clone()),
             authorizing: KeyedLocks::default(),
-            images: Images::new(),
+            images: RecentPullState::new(),
             client,
         })
     }

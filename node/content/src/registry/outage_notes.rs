@@ -18,12 +18,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::image_notes::{
-    DescribedContent, ImageNote, NoteKey, ObservedResponse, RECHECK_AGE, REGISTRY_NOTE,
+    ContentDescriptor, ImageNote, NoteKey, ObservedResponse, RECHECK_AGE, REGISTRY_NOTE,
     closed_note, for_all_note,
 };
 use super::public_check::{AnonymousAccess, ask};
 use super::tag_history::Tag;
-use super::{ContentPath, RegistryState};
+use super::{ContentPath, RegistrySession};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::note_topic::{RefusalAge, answer_in};
 use crate::catalogue::notes::version_claims::HAS_CLAIM;
@@ -55,28 +55,32 @@ type Deadline<'a> = Shared<BoxFuture<'a, ()>>;
 
 /// Marks a request whose token the node itself has got without a login, so that it need not ask again.
 #[derive(Clone, Copy)]
-pub(crate) struct AnonymousToken;
+pub(crate) struct HasAnonymousToken;
 
 /// Queues a note that the registry answered `request` with `given`, or refused it if that is `None`.
 pub fn saw(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
-    given: Option<DescribedContent>,
+    given: Option<ContentDescriptor>,
 ) {
     queue(registries, origin, request, given, false);
 }
 
 /// Like [`saw`], for a refusal that no ingress would send for a registry that is down.
-pub(super) fn saw_denial(registries: &Arc<RegistryState>, origin: &Origin, request: &Request<()>) {
+pub(super) fn saw_denial(
+    registries: &Arc<RegistrySession>,
+    origin: &Origin,
+    request: &Request<()>,
+) {
     queue(registries, origin, request, None, true);
 }
 
 fn queue(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
-    given: Option<DescribedContent>,
+    given: Option<ContentDescriptor>,
     is_denied: bool,
 ) {
     let path = ContentPath::of(request.uri().path());
@@ -91,7 +95,7 @@ fn queue(
         return;
     }
     // A refusal may only mean that the token has expired.
-    let is_anonymous = given.is_some() && request.extensions().get::<AnonymousToken>().is_some();
+    let is_anonymous = given.is_some() && request.extensions().get::<HasAnonymousToken>().is_some();
     let mut request = detached(request);
     let had_login = remove_login(request.headers_mut()) && !is_anonymous;
     let agent = concat!("dfnode/", env!("CARGO_PKG_VERSION"));
@@ -114,7 +118,7 @@ fn queue(
 }
 
 /// Queues a sighting again whose question has got no answer.
-fn retry(registries: &Arc<RegistryState>, origin: &Origin, mut sighting: ObservedResponse) {
+fn retry(registries: &Arc<RegistrySession>, origin: &Origin, mut sighting: ObservedResponse) {
     let Some(&pause) = RETRY_PAUSES.get(sighting.retries) else {
         info!(registry = %origin.authority, path = sighting.request.uri().path(), "the registry has not said whether this is public, which matters during an outage");
         return;
@@ -128,7 +132,7 @@ fn retry(registries: &Arc<RegistryState>, origin: &Origin, mut sighting: Observe
     }));
 }
 
-fn add(registries: &Arc<RegistryState>, origin: &Origin, sighting: ObservedResponse) {
+fn add(registries: &Arc<RegistrySession>, origin: &Origin, sighting: ObservedResponse) {
     if registries.images.add(origin, sighting) {
         registries
             .client
@@ -138,7 +142,7 @@ fn add(registries: &Arc<RegistryState>, origin: &Origin, sighting: ObservedRespo
 
 /// Whether the registry may have picked one platform from docker's kind of list, because the client takes only OCI's. The
 /// response would then pass for the whole image with clients that take both.
-fn may_be_narrowed(request: &Request<()>, given: &DescribedContent) -> bool {
+fn may_be_narrowed(request: &Request<()>, given: &ContentDescriptor) -> bool {
     let types = request
         .headers()
         .get_all(ACCEPT)
@@ -175,7 +179,7 @@ pub(crate) fn by_digest(request: &Request<()>, digest: &str) -> Option<Request<(
     Some(request)
 }
 
-async fn note_all(registries: Arc<RegistryState>, origin: Origin) {
+async fn note_all(registries: Arc<RegistrySession>, origin: Origin) {
     let peers = u64::from(registries.client.node.status().await.peers);
     let (registries, origin) = (&registries, &origin);
     let pending = &Catalogue::of(&registries.client.node).pending;
@@ -222,7 +226,7 @@ fn pause(peers: u64, random: u64) -> Duration {
 
 /// Returns how long the search at the keepers took.
 async fn note(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     sightings: Vec<ObservedResponse>,
     deadline: &Deadline<'_>,
@@ -257,7 +261,7 @@ async fn note(
 }
 
 async fn note_each(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     latest: BTreeMap<String, ObservedResponse>,
     deadline: &Deadline<'_>,
@@ -305,7 +309,7 @@ async fn note_each(
         note.travels && ImageNote::of(note).is_some_and(|record| record.content.is_some())
     });
     if let Some(age) = offers.map(|note| note.age).min() {
-        let content = Some(DescribedContent::default());
+        let content = Some(ContentDescriptor::default());
         let public_in = Some(String::new());
         let mut marker = ImageNote {
             content,
@@ -326,7 +330,7 @@ async fn note_each(
 
 /// Returns this host's new notes, with their names.
 async fn judge(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     sighting: &ObservedResponse,
     found: Found,
@@ -439,10 +443,10 @@ async fn judge(
 
 /// Asks for `content` without a login, and decides what counts if no answer comes before the `deadline`.
 async fn settle(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     sighting: &ObservedResponse,
-    content: &DescribedContent,
+    content: &ContentDescriptor,
     deadline: &Deadline<'_>,
 ) -> AnonymousAccess {
     let access = select! {
@@ -462,7 +466,7 @@ async fn settle(
 
 /// Numbers the digest in the `plain` note of a tag, if members may read that note.
 async fn claim(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     sighting: &ObservedResponse,
     plain: &mut Note,
@@ -510,9 +514,9 @@ mod tests {
 
     #[test]
     fn only_a_client_without_dockers_list_may_get_one_platform() {
-        let given = DescribedContent {
+        let given = ContentDescriptor {
             media_type: "application/vnd.docker.distribution.manifest.v2+json".to_owned(),
-            ..DescribedContent::default()
+            ..ContentDescriptor::default()
         };
         for (accept, expected) in [
             ("image.index", true),

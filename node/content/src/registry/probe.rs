@@ -19,9 +19,9 @@ use hyper::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA256, digest};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::image_notes::DescribedContent;
-use super::stale_if_error::{self, Responder};
-use super::{ContentPath, RegistryState};
+use super::image_notes::ContentDescriptor;
+use super::stale_if_error::{self, AnsweredBy};
+use super::{ContentPath, RegistrySession};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
@@ -60,7 +60,7 @@ pub(crate) fn about(request: &Request<()>, path: ContentPath<'_>) -> Request<()>
 
 /// The content that the response to a question grants. A page for logins or maintenance has status 200 too, but
 /// names no digest.
-pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<DescribedContent> {
+pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<ContentDescriptor> {
     let text = |name| answer.headers().get(name)?.to_str().ok();
     if !path.is_manifest {
         let is_page = text(CONTENT_TYPE).is_some_and(|it| it.starts_with("text/html"));
@@ -72,7 +72,7 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Describ
             StatusCode::RANGE_NOT_SATISFIABLE if path.is_empty_blob() => 0,
             _ => return None,
         };
-        return Some(DescribedContent {
+        return Some(ContentDescriptor {
             digest: path.reference.to_owned(),
             length,
             media_type: String::new(),
@@ -82,7 +82,7 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Describ
     ContentPath { reference, ..path }.digest()?;
     let is_asked_for = reference == path.reference || path.is_tag();
     let is_granted = answer.status() == StatusCode::OK && is_asked_for;
-    (is_granted && (1..=MAX_MANIFEST_BYTES).contains(&length)).then(|| DescribedContent {
+    (is_granted && (1..=MAX_MANIFEST_BYTES).contains(&length)).then(|| ContentDescriptor {
         digest: reference.to_owned(),
         length,
         media_type: text(CONTENT_TYPE).unwrap_or_default().to_owned(),
@@ -90,14 +90,14 @@ pub fn granted(answer: &Response<Body>, path: ContentPath<'_>) -> Option<Describ
 }
 
 /// Reads and hashes the manifest in the response to a GET. A registry need not name the digest.
-pub(crate) async fn manifest_in(answer: Response<Body>) -> Option<(DescribedContent, Bytes)> {
+pub(crate) async fn manifest_in(answer: Response<Body>) -> Option<(ContentDescriptor, Bytes)> {
     let media_type = answer.headers().get(CONTENT_TYPE);
     let media_type = media_type.and_then(|it| it.to_str().ok());
     let media_type = media_type.unwrap_or_default().to_owned();
     let limit = usize::try_from(MAX_MANIFEST_BYTES).unwrap_or(usize::MAX);
     let read = timeout(ANSWER_LIMIT, body::within(answer.into_body(), limit)).await;
     let bytes = read.ok()?.ok()?;
-    let content = DescribedContent {
+    let content = ContentDescriptor {
         digest: format!("sha256:{}", hex::encode(digest(&SHA256, &bytes))),
         length: bytes.len() as u64,
         media_type,
@@ -131,12 +131,12 @@ pub fn length_of(answer: &Response<Body>) -> Option<u64> {
 /// The node's own questions count towards a quota. If a registry that has just served this host names no end of its
 /// refusal, and the cluster cannot help, the quota may renew soon, and is therefore waited for.
 pub async fn ask<F: Future<Output = ProbeResponse>>(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
     deadline: Option<Instant>,
     attempt: impl Fn() -> F,
-) -> Responder {
+) -> AnsweredBy {
     let client = &registries.client;
     let urgency = deadline.map_or(Urgency::Prompt, |_| Urgency::Question);
     let send = || redirect::in_turn(client, origin, request, urgency, &attempt);
@@ -159,7 +159,8 @@ pub async fn ask<F: Future<Output = ProbeResponse>>(
             .is_some_and(|it| it.has_served_within(QUOTA_TIME))
             && deadline.is_some_and(|end| Instant::now() < end)
     };
-    if !matches!(&asked, Responder::Registry(answered) if is_over_quota(answered)) || !may_renew() {
+    if !matches!(&asked, AnsweredBy::Registry(answered) if is_over_quota(answered)) || !may_renew()
+    {
         return asked;
     }
     let waiting = async {

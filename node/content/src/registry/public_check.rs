@@ -15,7 +15,7 @@ use tracing::warn;
 use url::{Position, Url};
 
 use super::image_notes::{
-    DescribedContent, ImageNote, NoteKey, host_of, repository_hash, usual_queries,
+    ContentDescriptor, ImageNote, NoteKey, host_of, repository_hash, usual_queries,
 };
 use super::{ContentPath, anonymous, probe};
 use crate::catalogue::notes::note_topic::answer_in;
@@ -36,7 +36,7 @@ pub(super) async fn ask(
     client: &Client,
     origin: &Origin,
     request: &Request<()>,
-    content: &DescribedContent,
+    content: &ContentDescriptor,
 ) -> AnonymousAccess {
     let Some(path) = ContentPath::of(request.uri().path()) else {
         return AnonymousAccess::Unknown;
@@ -255,9 +255,9 @@ mod tests {
     fn a_shared_layer_is_checked_in_both_repositories() {
         let noted = |label: &str, digest: &str, is_checked| {
             let record = ImageNote {
-                content: Some(DescribedContent {
+                content: Some(ContentDescriptor {
                     digest: digest.to_owned(),
-                    ..DescribedContent::default()
+                    ..ContentDescriptor::default()
                 }),
                 public_in: Some(repository_hash("", "", "base")),
                 is_checked,

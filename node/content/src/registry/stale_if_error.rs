@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, OutageReason, OutageTimeout, ResponseClass, classify};
+use dfnode_http::{Body, FallbackTimeout, ResponseClass, StopWaitingReason, classify};
 use dfnode_node::OutagePulls;
 use dfnode_node::internal_api::Incident;
 use dfnode_node::notes::{Found, Reach};
@@ -20,14 +20,14 @@ use tracing::warn;
 use url::Url;
 
 use super::image_notes::{
-    DescribedContent, ImageNote, NoteKey, REGISTRY_NOTE, closed_note, for_all_note,
+    ContentDescriptor, ImageNote, NoteKey, REGISTRY_NOTE, closed_note, for_all_note,
 };
 use super::probe::{DIGEST, ProbeResponse, is_replaced};
 use super::public_check::is_checkable;
 use super::tag_history::Tag;
 pub use super::timeouts::HasAlternative;
 use super::timeouts::wait_for;
-use super::{ContentPath, RegistryState, anonymous, outage_notes, tasks_at};
+use super::{ContentPath, RegistrySession, anonymous, outage_notes, tasks_at};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::note_topic::{RefusalAge, Topic, answer_in};
 use crate::image::ImageName;
@@ -53,15 +53,15 @@ pub(super) struct WasAuthorized;
 pub(crate) struct StaleMarker;
 
 /// Who responds to a request.
-pub enum Responder {
+pub enum AnsweredBy {
     /// The registry, or its failure.
     Registry(Box<ProbeResponse>),
     /// The notes, with this content.
-    Notes(DescribedContent),
+    Notes(ContentDescriptor),
 }
 
 /// What a response says about its registry.
-enum Health {
+enum HealthVerdict {
     Up,
     Down,
     /// The response is a plain 404. The registry is down if that came from an ingress in front of it.
@@ -72,11 +72,11 @@ enum Health {
 
 /// Waits for the registry's response to a `request` for `/v2/`, a manifest or a blob. If it is down, looks for a note.
 pub async fn ask(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
     asking: impl Future<Output = ProbeResponse>,
-) -> Responder {
+) -> AnsweredBy {
     let (mut asking, host) = (pin!(asking), &origin.authority);
     let has_alternative = request.extensions().get::<HasAlternative>().is_some();
     let (client, came) = (&registries.client, Instant::now());
@@ -88,16 +88,19 @@ pub async fn ask(
     };
     let health = match &answered {
         Ok(answered) => observe(registries, origin, request, answered),
-        Err(_) => Health::Down,
+        Err(_) => HealthVerdict::Down,
     };
-    let is_down = matches!(health, Health::Down) && !matches!(answered, Err(OutageReason::Late));
+    let is_down =
+        matches!(health, HealthVerdict::Down) && !matches!(answered, Err(StopWaitingReason::Late));
     let noted = match health {
-        Health::Up => None,
-        Health::Down if has_alternative => {
-            return Responder::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
+        HealthVerdict::Up => None,
+        HealthVerdict::Down if has_alternative => {
+            return AnsweredBy::Registry(Box::new(Err(UpstreamError::Down(host.to_string()))));
         }
         // A registry that is merely late may still give what the cluster cannot.
-        Health::Down if !is_down => match recall(registries, origin, request, Reach::Wide).await {
+        HealthVerdict::Down if !is_down => match recall(registries, origin, request, Reach::Wide)
+            .await
+        {
             Some(content)
                 if is_in_cluster(registries, origin, request, &content).await != Some(false) =>
             {
@@ -105,14 +108,16 @@ pub async fn ask(
             }
             Some(_) | None => None,
         },
-        Health::Down => recall(registries, origin, request, Reach::Wide).await,
-        Health::Unmarked => match recall(registries, origin, request, Reach::Keepers).await {
-            Some(content) if is_replaced(&registries.client, origin, request).await => {
-                Some(content)
+        HealthVerdict::Down => recall(registries, origin, request, Reach::Wide).await,
+        HealthVerdict::Unmarked => {
+            match recall(registries, origin, request, Reach::Keepers).await {
+                Some(content) if is_replaced(&registries.client, origin, request).await => {
+                    Some(content)
+                }
+                Some(_) | None => None,
             }
-            Some(_) | None => None,
-        },
-        Health::AsksForToken(url) => {
+        }
+        HealthVerdict::AsksForToken(url) => {
             let recalling = recall(registries, origin, request, Reach::Keepers);
             let wait = wait.after(came.elapsed());
             match timeout(CHALLENGE_DELAY, recalling).await {
@@ -150,24 +155,24 @@ pub async fn ask(
     match (noted, answered) {
         (Some(content), _) => {
             registries.client.report(Event::OutageResponse);
-            Responder::Notes(content)
+            AnsweredBy::Notes(content)
         }
-        (None, Ok(answered)) => Responder::Registry(Box::new(answered)),
+        (None, Ok(answered)) => AnsweredBy::Registry(Box::new(answered)),
         (None, Err(_)) if request.extensions().get::<WasAuthorized>().is_some() => {
-            Responder::Registry(Box::new(Err(UpstreamError::Silent(host.to_string()))))
+            AnsweredBy::Registry(Box::new(Err(UpstreamError::Silent(host.to_string()))))
         }
-        (None, Err(_)) => Responder::Registry(Box::new(asking.await)),
+        (None, Err(_)) => AnsweredBy::Registry(Box::new(asking.await)),
     }
 }
 
 /// Whether the token server at `url` is down. If it refuses anonymous clients, that is noted as the `registry`'s refusal.
 #[dfnode_base::compiled_once]
 async fn has_no_tokens(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     registry: &Origin,
     request: &Request<()>,
     url: &Url,
-    wait: OutageTimeout,
+    wait: FallbackTimeout,
 ) -> bool {
     let client = &registries.client;
     let Some(origin) = Origin::of_url(url) else {
@@ -184,24 +189,24 @@ async fn has_no_tokens(
             }
             fetched => fetched.is_err_and(|error| error.is_outage()),
         },
-        outage_reason = client.connections.outage_reason(&origin, url.path(), wait) => outage_reason == OutageReason::Down,
+        outage_reason = client.connections.outage_reason(&origin, url.path(), wait) => outage_reason == StopWaitingReason::Down,
     }
 }
 
 /// Judges a response, and has a refusal noted.
 fn observe(
-    registries: &Arc<RegistryState>,
+    registries: &Arc<RegistrySession>,
     origin: &Origin,
     request: &Request<()>,
     answered: &ProbeResponse,
-) -> Health {
+) -> HealthVerdict {
     let answer = match answered {
         Ok(last) if last.leads_to_outage || is_unavailable(last.answer.status()) => {
-            return Health::Down;
+            return HealthVerdict::Down;
         }
         Ok(last) => &last.answer,
-        Err(error) if error.is_outage() => return Health::Down,
-        Err(_) => return Health::Up,
+        Err(error) if error.is_outage() => return HealthVerdict::Down,
+        Err(_) => return HealthVerdict::Up,
     };
     let challenging = &registries.images.challenging;
     if request.headers().contains_key(AUTHORIZATION) {
@@ -211,10 +216,10 @@ fn observe(
     {
         // The token server is tried only after a client has failed to come back, which spares all other pulls.
         if challenging.has(origin) {
-            return Health::AsksForToken(url);
+            return HealthVerdict::AsksForToken(url);
         }
         challenging.insert(origin.clone(), ());
-        return Health::Up;
+        return HealthVerdict::Up;
     }
     let is_content = ContentPath::of(request.uri().path()).is_some();
     let class = classify(answer.status(), answer.headers());
@@ -225,14 +230,14 @@ fn observe(
     }
     let is_last = request.extensions().get::<HasAlternative>().is_none();
     if is_last && is_plain_404(answer.status(), answer.headers()) {
-        return Health::Unmarked;
+        return HealthVerdict::Unmarked;
     }
-    Health::Up
+    HealthVerdict::Up
 }
 
 /// Whether the proxy can stand in for some of the images of `origin`.
 #[dfnode_base::compiled_once]
-pub async fn has_notes(registries: &RegistryState, origin: &Origin) -> bool {
+pub async fn has_notes(registries: &RegistrySession, origin: &Origin) -> bool {
     if registries.images.unnoted.has(origin) {
         return false;
     }
@@ -246,11 +251,11 @@ pub async fn has_notes(registries: &RegistryState, origin: &Origin) -> bool {
 /// The content that answers `request`. The notes of a tag say whether it may be served, and the rule says with which image.
 #[dfnode_base::compiled_once]
 async fn recall(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     request: &Request<()>,
     reach: Reach,
-) -> Option<DescribedContent> {
+) -> Option<ContentDescriptor> {
     let last = noted(registries, origin, request, reach).await?;
     let meant = Box::pin(meant_instead(registries, origin, request, &last, reach)).await;
     if meant.is_some() {
@@ -263,7 +268,7 @@ async fn recall(
 /// Whether the registry has refused a tag's manifest by its `digest`, since it last gave it by that tag.
 #[dfnode_base::compiled_once]
 async fn is_withdrawn(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     request: &Request<()>,
     digest: &str,
@@ -287,12 +292,12 @@ async fn is_withdrawn(
 /// The image that a tag means, if that is not the one that was noted `last`.
 #[dfnode_base::compiled_once]
 async fn meant_instead(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     request: &Request<()>,
-    last: &DescribedContent,
+    last: &ContentDescriptor,
     reach: Reach,
-) -> Option<DescribedContent> {
+) -> Option<ContentDescriptor> {
     let path = request.uri().path();
     let place = NoteKey::of(request, ContentPath::of(path)?)?;
     let tag = Tag::of(
@@ -318,11 +323,11 @@ async fn meant_instead(
 
 #[dfnode_base::compiled_once]
 async fn noted(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     request: &Request<()>,
     reach: Reach,
-) -> Option<DescribedContent> {
+) -> Option<ContentDescriptor> {
     let node = &registries.client.node;
     let (mode, topic) = (
         node.settings().outage_pulls(),
@@ -385,10 +390,10 @@ async fn noted(
 
 /// Whether a cache has `content`. `None` if that cannot be told.
 async fn is_in_cluster(
-    registries: &RegistryState,
+    registries: &RegistrySession,
     origin: &Origin,
     request: &Request<()>,
-    content: &DescribedContent,
+    content: &ContentDescriptor,
 ) -> Option<bool> {
     let exact = outage_notes::by_digest(request, &content.digest)?;
     let tasks = tasks_at(&origin.url(exact.uri().path())?)?;
@@ -398,7 +403,7 @@ async fn is_in_cluster(
 }
 
 /// The content that the setting lets a client have.
-fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<DescribedContent> {
+fn allowed(found: &Found, mode: OutagePulls, is_tag: bool) -> Option<ContentDescriptor> {
     let note = found.youngest.as_ref()?;
     let youngest = ImageNote::of(note)?;
     if mode == OutagePulls::All {
@@ -430,7 +435,7 @@ fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 }
 
 /// The head that the registry would send for `content`.
-pub fn head_of(content: &DescribedContent) -> Response<Body> {
+pub fn head_of(content: &ContentDescriptor) -> Response<Body> {
     let mut answer = Response::new(body::empty());
     *answer.status_mut() = StatusCode::OK;
     answer.extensions_mut().insert(StaleMarker);

@@ -14,7 +14,7 @@ use super::tasks_at;
 use crate::catalogue::Catalogue;
 use crate::catalogue::name_resolution::{VersionChooser, VersionClaim};
 use crate::catalogue::notes::note_topic::{RefusalAge, Topic};
-use crate::catalogue::notes::version_claims::{ClaimOrigin, Claims, KnownVersions, words};
+use crate::catalogue::notes::version_claims::{ClaimLocation, ClaimOrigin, KnownVersions, words};
 use crate::image::manifest::is_own_platform;
 use crate::image::{ImageName, ImagePart};
 
@@ -55,7 +55,7 @@ impl<'a> Tag<'a> {
     }
 
     async fn known(&self, reach: Reach) -> KnownVersions {
-        let claims = Claims::of(&self.topic, &self.name);
+        let claims = ClaimLocation::of(&self.topic, &self.name);
         let (mut known, found) = tokio::join!(
             claims.read(RefusalAge::default(), reach),
             self.topic.find(&self.name, reach)
@@ -158,7 +158,7 @@ impl<'a> Tag<'a> {
             let meant = self.choose(&known, false, false).await.map(|it| it.version);
             (known, claims, meant)
         });
-        let (name, text) = Claims::of(&self.topic, &self.name)
+        let (name, text) = ClaimLocation::of(&self.topic, &self.name)
             .saw(digest, asked, reading)
             .await?;
         let mut note = Note::new(text);
@@ -200,7 +200,7 @@ pub(crate) async fn for_job(
     for media_type in accepted {
         if let Some(tag) = Tag::accepting(node, image, media_type) {
             let known = tag.known(Reach::Keepers).await;
-            let claims = Claims::of(&tag.topic, &tag.name);
+            let claims = ClaimLocation::of(&tag.topic, &tag.name);
             let mut texts = Vec::new();
             if notes.is_empty() {
                 texts.push((

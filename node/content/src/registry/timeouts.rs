@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dfnode_http::OutageTimeout;
+use dfnode_http::FallbackTimeout;
 use hyper::Request;
 use hyper::header::USER_AGENT;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub struct ArrivalTime(pub Instant);
 
 /// Marks a request that goes to another upstream if this one is down or busy, or takes longer than this.
 #[derive(Clone, Copy)]
-pub struct HasAlternative(pub OutageTimeout);
+pub struct HasAlternative(pub FallbackTimeout);
 
 fn is_from(request: &Request<()>, name: &str) -> bool {
     let agent = request.headers().get(USER_AGENT);
@@ -33,9 +33,9 @@ pub fn has_deadline(request: &Request<()>) -> bool {
 }
 
 /// The time that the client of `request` has left for this registry.
-pub(super) fn wait_for(request: &Request<()>) -> OutageTimeout {
+pub(super) fn wait_for(request: &Request<()>) -> FallbackTimeout {
     let alternative = request.extensions().get::<HasAlternative>();
-    let usual = alternative.map_or(OutageTimeout::PATIENT, |alternative| alternative.0);
+    let usual = alternative.map_or(FallbackTimeout::PATIENT, |alternative| alternative.0);
     let timeout = match ContentPath::of(request.uri().path()) {
         None if is_from(request, "docker/") => DOCKER_PING_TIMEOUT,
         // A digest has no older version, and the proxy still reads the registry if no host has it. A job cannot do that.
@@ -45,8 +45,8 @@ pub(super) fn wait_for(request: &Request<()>) -> OutageTimeout {
     };
     let came = request.extensions().get::<ArrivalTime>();
     let waited = came.map_or_default(|came| came.0.elapsed());
-    let left = OutageTimeout::PATIENT.before(timeout).after(waited);
-    OutageTimeout {
+    let left = FallbackTimeout::PATIENT.before(timeout).after(waited);
+    FallbackTimeout {
         silence: usual.silence.min(left.silence),
         limit: usual.limit.min(left.limit),
     }

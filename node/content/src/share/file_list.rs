@@ -35,7 +35,7 @@ const MAX_PATH_BYTES: usize = 4095;
 pub struct List {
     pub(super) format: u32,
     /// The tasks that hold the files' bytes.
-    pub parts: Vec<Part>,
+    pub parts: Vec<FileOrPack>,
     /// Each comes after the one that holds it.
     pub folders: Vec<Folder>,
     /// The regular files.
@@ -46,7 +46,7 @@ pub struct List {
 
 /// A large file, or a pack of small ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
+pub struct FileOrPack {
     /// Its BLAKE3.
     #[serde(with = "digits")]
     pub digest: [u8; 32],
@@ -146,7 +146,7 @@ impl List {
     ///
     /// # Errors
     /// If no receiver would accept it.
-    pub fn of_whole_files(files: &BTreeMap<String, Part>) -> Result<Self, String> {
+    pub fn of_whole_files(files: &BTreeMap<String, FileOrPack>) -> Result<Self, String> {
         let above = files.keys().flat_map(|path| {
             let ends = path.match_indices('/');
             ends.map(|(end, _)| path[..end].to_owned())
@@ -250,7 +250,7 @@ impl List {
         let unchanged: BTreeSet<_> = previous.parts.iter().map(|part| part.digest).collect();
         for (part, base) in self.parts.iter().zip(&mut bases) {
             if base.is_none() && !unchanged.contains(&part.digest) {
-                let distance = |old: &Part| old.length.abs_diff(part.length);
+                let distance = |old: &FileOrPack| old.length.abs_diff(part.length);
                 let like = previous.parts.iter().filter(|old| {
                     distance(old) <= part.length / SIMILAR_LENGTH && !used.contains(&old.digest)
                 });

@@ -12,7 +12,7 @@ use url::Url;
 
 use super::file_list::{FORMAT, HASH_DIGITS, MAX_ENTRIES, MODE_BITS};
 use super::path_encoding::{in_list, on_disk};
-use super::{File, Folder, Link, List, MAX_LIST_BYTES, Part, at, invalid};
+use super::{File, FileOrPack, Folder, Link, List, MAX_LIST_BYTES, at, invalid};
 use crate::Selection;
 
 /// A file of at least this length becomes a part of its own, if it is among the `MAX_OWN_PARTS` largest.
@@ -48,7 +48,7 @@ pub enum PartSource {
     /// [`Tree::pack`].
     Pack,
     /// A pack of the previous version.
-    Kept(Part),
+    Kept(FileOrPack),
 }
 
 /// Opens a regular file. It does not wait for the writer of a pipe.
@@ -313,7 +313,7 @@ impl Tree {
     }
 
     /// Records the part that a group has become.
-    pub fn assign(&mut self, group: &PartFiles, part: Part) {
+    pub fn assign(&mut self, group: &PartFiles, part: FileOrPack) {
         let List { parts, files, .. } = &mut self.list;
         let place = parts.iter().position(|it| *it == part);
         let place = place.unwrap_or(parts.len());

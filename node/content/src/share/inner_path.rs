@@ -11,7 +11,7 @@ const MAX_LINKS: usize = 40;
 
 /// What a path in a shared folder means.
 #[derive(Debug)]
-pub enum InnerPath {
+pub enum FileOrSubfolder {
     /// A file of the list.
     File(File),
     /// A folder, with paths that are relative to it. It has the parts of the whole list.
@@ -23,7 +23,7 @@ impl List {
     ///
     /// # Errors
     /// If there is nothing, or a folder with a link that leads out of it.
-    pub fn inside(&self, path: &Path) -> io::Result<InnerPath> {
+    pub fn inside(&self, path: &Path) -> io::Result<FileOrSubfolder> {
         let missing = || {
             let what = format!(
                 "the shared folder has no {}; `get --dry-run` of the whole share lists its files",
@@ -33,10 +33,10 @@ impl List {
         };
         let text = in_list(self.resolve(path).ok_or_else(missing)?.as_os_str());
         if text.is_empty() {
-            return Ok(InnerPath::Folder(self.clone()));
+            return Ok(FileOrSubfolder::Folder(self.clone()));
         }
         if let Some(file) = self.files.iter().find(|it| it.path == text) {
-            return Ok(InnerPath::File(file.clone()));
+            return Ok(FileOrSubfolder::File(file.clone()));
         }
         if !self.folders.iter().any(|it| it.path == text) {
             return Err(missing());
@@ -60,7 +60,7 @@ impl List {
                 path.display()
             )));
         }
-        Ok(InnerPath::Folder(list))
+        Ok(FileOrSubfolder::Folder(list))
     }
 
     /// Replaces each link in `path` by its target. Returns `None` for a loop.
@@ -116,8 +116,8 @@ mod tests {
             ("loop", Err(ErrorKind::NotFound)),
         ] {
             let found = list.inside(Path::new(path)).map(|found| match found {
-                InnerPath::File(file) => file.path,
-                InnerPath::Folder(list) => list.files.into_iter().map(|it| it.path).collect(),
+                FileOrSubfolder::File(file) => file.path,
+                FileOrSubfolder::Folder(list) => list.files.into_iter().map(|it| it.path).collect(),
             });
             assert_eq!(
                 found.as_deref().map_err(io::Error::kind),

@@ -19,9 +19,9 @@ mod unpack;
 use std::io;
 use std::path::Path;
 
-pub use self::file_list::{File, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS, Part};
+pub use self::file_list::{File, FileOrPack, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS};
 pub use self::folder_scan::{PartFiles, PartSource, Tree, open_file};
-pub use self::inner_path::InnerPath;
+pub use self::inner_path::FileOrSubfolder;
 pub use self::output::OutputFolder;
 pub use self::path_encoding::on_disk;
 pub use self::unpack::Unpacker;

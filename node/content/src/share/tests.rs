@@ -45,7 +45,7 @@ impl Scene {
                 let bytes = fs::read(&path)?;
                 let (digest, length) = (blake3::hash(&bytes).into(), bytes.len() as u64);
                 self.parts.insert(digest, Arc::new(fs::File::open(path)?));
-                Part { digest, length }
+                FileOrPack { digest, length }
             };
             tree.assign(&group, part);
         }
@@ -188,7 +188,7 @@ fn renamed_parts_pair_up_by_length_and_order() {
     empty.files.clear();
     let list = |parts: [(u8, u64); 4]| List {
         parts: parts
-            .map(|(id, length)| Part {
+            .map(|(id, length)| FileOrPack {
                 digest: [id; 32],
                 length,
             })

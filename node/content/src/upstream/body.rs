@@ -23,16 +23,16 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
 
 /// Wraps a received body without buffering it.
 pub fn incoming(body: Incoming) -> Body {
-    UpstreamBody { body, error: None }.boxed_unsync()
+    DelayedErrorBody { body, error: None }.boxed_unsync()
 }
 
 /// A body that pauses before its error. hyper would drop the head and the bytes that it has not sent yet.
-struct UpstreamBody {
+struct DelayedErrorBody {
     body: Incoming,
     error: Option<hyper::Error>,
 }
 
-impl hyper::body::Body for UpstreamBody {
+impl hyper::body::Body for DelayedErrorBody {
     type Data = Bytes;
     type Error = BodyError;
 

@@ -23,8 +23,8 @@ use url::Url;
 
 use super::connections::{Connections, is_unavailable};
 use super::headers::{as_http1, has_word};
-use super::known_hosts::{Hosts, IsRegistry};
-use super::tokens::Tokens;
+use super::known_hosts::{HostClassifier, IsRegistry};
+use super::tokens::TokenRequests;
 use super::{UpstreamError, body, strip, trace_parent};
 
 /// The limit on the wait for a response. Some caches answer only when they have all of a large file.
@@ -71,9 +71,9 @@ pub struct Client {
     /// The pool of connections.
     pub connections: Connections,
     /// Which hosts are registries.
-    pub hosts: Hosts,
+    pub hosts: HostClassifier,
     /// The token servers that registries have named.
-    pub tokens: Tokens,
+    pub tokens: TokenRequests,
     /// The tasks that were [spawned](Self::spawn).
     pub tasks: TaskTracker,
     /// Cancels those tasks.
@@ -113,8 +113,8 @@ impl Client {
         };
         Ok(Self {
             connections: Connections::new(client),
-            hosts: Hosts::new(&config.registries),
-            tokens: Tokens::default(),
+            hosts: HostClassifier::new(&config.registries),
+            tokens: TokenRequests::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             node,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_http::origin::{Authority, Origin, Scheme};
-use dfnode_http::{Body, Http2Link, OutageReason, OutageTimeout, classify};
+use dfnode_http::{Body, FallbackTimeout, Http2Link, StopWaitingReason, classify};
 use dfnode_node::outbound::{DialError, HttpClient, HttpError, Stream};
 use futures::FutureExt as _;
 use hyper::body::Incoming;
@@ -128,8 +128,8 @@ impl Connections {
         &self,
         origin: &Origin,
         path: &str,
-        wait: OutageTimeout,
-    ) -> OutageReason {
+        wait: FallbackTimeout,
+    ) -> StopWaitingReason {
         self.client.outage_reason(origin, path, wait).await
     }
 

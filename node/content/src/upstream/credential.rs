@@ -16,9 +16,9 @@ const PLATFORM_HEADER: &str = "x-meta-source-client";
 
 /// A keyed hash of a client's credentials. The key is per process, so the hash is useless elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Credential([u8; 32]);
+pub struct CredentialFingerprint([u8; 32]);
 
-impl Credential {
+impl CredentialFingerprint {
     /// Hashes the headers that may identify the client.
     pub fn of(headers: &HeaderMap, key: &[u8; 32]) -> Self {
         let mut hasher = blake3::Hasher::new_keyed(key);
@@ -66,7 +66,10 @@ pub fn route_of(headers: &HeaderMap) -> String {
         return String::new();
     }
     let key = blake3::derive_key("dfnode 1 unknown headers", &[]);
-    format!("#{}", hex::encode(Credential::of(&unknown, &key).0))
+    format!(
+        "#{}",
+        hex::encode(CredentialFingerprint::of(&unknown, &key).0)
+    )
 }
 
 /// Removes the headers that [may identify](may_identify) a client, and returns whether there were any.
@@ -106,7 +109,7 @@ mod tests {
 
     #[test]
     fn only_identifying_headers_affect_the_hash() {
-        let of = |list: &[(&'static str, &str)]| Credential::of(&headers(list), KEY);
+        let of = |list: &[(&'static str, &str)]| CredentialFingerprint::of(&headers(list), KEY);
         assert_eq!(
             of(&[("user-agent", "a")]),
             of(&[("user-agent", "b"), ("range", "bytes=1-")])

@@ -58,7 +58,7 @@ pub enum IsRegistry {
 
 /// Listed registries and cached probe results.
 #[derive(Debug)]
-pub struct Hosts {
+pub struct HostClassifier {
     listed: watch::Sender<Vec<HostPattern>>,
     /// The hubs, stores and package servers.
     of_tools: watch::Sender<Vec<HostPattern>>,
@@ -69,7 +69,7 @@ pub struct Hosts {
     pub(super) pulled_from: ExpiringMap<Authority>,
 }
 
-impl Hosts {
+impl HostClassifier {
     /// Lists the public registries and the hosts in `further`.
     pub fn new(further: &[HostPattern]) -> Self {
         let hosts = Self {
@@ -202,8 +202,8 @@ mod tests {
 
     #[test]
     fn public_registries_are_known() {
-        let hosts = Hosts::new(&["r.example:5000".parse().unwrap()]);
-        assert_eq!(Hosts::new(&[]).listed.borrow().len(), PUBLIC.len());
+        let hosts = HostClassifier::new(&["r.example:5000".parse().unwrap()]);
+        assert_eq!(HostClassifier::new(&[]).listed.borrow().len(), PUBLIC.len());
         for name in ["registry-1.docker.io", "eu.gcr.io", "r.example:5000"] {
             assert_eq!(
                 hosts.verdict(&host(name)),
@@ -244,7 +244,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn negative_verdicts_and_certificate_requests_expire() {
-        let hosts = Hosts::new(&[]);
+        let hosts = HostClassifier::new(&[]);
         hosts.set_verdict(host("a"), IsRegistry::Registry);
         hosts.set_verdict(host("b"), IsRegistry::Other);
         hosts.record_certificate_request(host("a"));

@@ -1,8 +1,8 @@
 //! Sends a request on a client's behalf and follows its redirects.
 
 use dfnode_http::origin::Origin;
-use dfnode_http::{Body, HttpError, OutageTimeout, RedirectChain, RedirectPolicy, copy};
-use dfnode_source::{Gate, RedirectHead, Reply, Responder, Urgency};
+use dfnode_http::{Body, FallbackTimeout, HttpError, RedirectChain, RedirectPolicy, copy};
+use dfnode_source::{AnsweredBy, Gate, RedirectHead, RequestOutcome, Urgency};
 use hyper::header::HOST;
 use hyper::{Request, Response, Uri};
 use tokio::select;
@@ -19,7 +19,7 @@ pub struct FinalResponse {
     /// The heads of the redirects that were followed.
     pub redirects: Vec<RedirectHead>,
     /// Who has given the response.
-    responder: Responder,
+    responder: AnsweredBy,
     /// Whether it is a redirect to a host that is down.
     pub(crate) leads_to_outage: bool,
 }
@@ -30,7 +30,7 @@ impl FinalResponse {
         Self {
             answer,
             redirects: Vec::new(),
-            responder: Responder::Origin,
+            responder: AnsweredBy::Origin,
             leads_to_outage: false,
         }
     }
@@ -79,11 +79,11 @@ pub(crate) fn gate(
     Some(source.gate(&url, &for_source(request.headers()), urgency))
 }
 
-fn reply_of(sent: &mut Result<FinalResponse, UpstreamError>) -> Reply<'_> {
+fn reply_of(sent: &mut Result<FinalResponse, UpstreamError>) -> RequestOutcome<'_> {
     match sent {
-        Ok(last) => Reply::Response(&mut last.answer, last.responder),
-        Err(UpstreamError::Http(HttpError::Broken { .. })) => Reply::Disconnected,
-        Err(_) => Reply::Failed,
+        Ok(last) => RequestOutcome::Response(&mut last.answer, last.responder),
+        Err(UpstreamError::Http(HttpError::Broken { .. })) => RequestOutcome::Disconnected,
+        Err(_) => RequestOutcome::Failed,
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) async fn follow(
         let answered = select! {
             biased;
             answered = client.send_in_time(&origin, copy(&request)) => answered,
-            _ = client.connections.outage_reason(&origin, "/", OutageTimeout::PATIENT), if stops_at_silence => {
+            _ = client.connections.outage_reason(&origin, "/", FallbackTimeout::PATIENT), if stops_at_silence => {
                 Err(UpstreamError::Silent(origin.authority.to_string()))
             }
         };
@@ -119,7 +119,7 @@ pub(crate) async fn follow(
                 let (redirect, _) = std::mem::replace(&mut last.answer, answer).into_parts();
                 last.redirects.push((redirect.status, redirect.headers));
                 if chain.has_left_origin() {
-                    last.responder = Responder::RedirectTarget;
+                    last.responder = AnsweredBy::RedirectTarget;
                 }
             }
             Err(error) => {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use url::Url;
 
-use super::known_hosts::{Hosts, IsRegistry};
+use super::known_hosts::{HostClassifier, IsRegistry};
 use super::{ExpiringMap, KeyedLocks};
 
 /// Maximum number of token endpoints remembered.
@@ -41,7 +41,7 @@ type PendingToken = watch::Receiver<Option<TokenResponse>>;
 
 /// Known token endpoints (realms) and token requests in flight.
 #[derive(Debug)]
-pub struct Tokens {
+pub struct TokenRequests {
     key: [u8; 32],
     realms: Mutex<BTreeSet<(Origin, String)>>,
     in_flight: Mutex<BTreeMap<[u8; 32], PendingToken>>,
@@ -50,7 +50,7 @@ pub struct Tokens {
     pub(crate) fetching: KeyedLocks<(Origin, String)>,
 }
 
-impl Default for Tokens {
+impl Default for TokenRequests {
     fn default() -> Self {
         Self {
             key: ambient::random_bytes(),
@@ -62,7 +62,7 @@ impl Default for Tokens {
     }
 }
 
-impl Tokens {
+impl TokenRequests {
     /// Whether this is a known token endpoint.
     pub fn is_realm(&self, origin: &Origin, path: &str) -> bool {
         let place = (origin.clone(), path.to_owned());
@@ -73,7 +73,7 @@ impl Tokens {
     ///
     /// The endpoint must be in the registry's domain unless the registry is listed, so that an unknown registry cannot
     /// cause arbitrary hosts to be intercepted.
-    pub fn learn(&self, hosts: &Hosts, from: &Origin, headers: &HeaderMap) {
+    pub fn learn(&self, hosts: &HostClassifier, from: &Origin, headers: &HeaderMap) {
         let values = headers.get_all(WWW_AUTHENTICATE).iter();
         for realm in values.filter_map(|value| realm_of(value.to_str().ok()?)) {
             let Some(origin) = Origin::of_url(&realm) else {
@@ -144,7 +144,7 @@ impl Tokens {
 
 /// The request that fetches a token for its waiters. If it is dropped without a result, they fetch their own.
 pub struct TokenFetchLeader<'a> {
-    tokens: &'a Tokens,
+    tokens: &'a TokenRequests,
     name: [u8; 32],
     sender: watch::Sender<Option<TokenResponse>>,
 }
@@ -257,8 +257,8 @@ mod tests {
 
     #[test]
     fn foreign_realms_require_a_listed_registry() {
-        let tokens = Tokens::default();
-        let hosts = Hosts::new(&["listed.example".parse().unwrap()]);
+        let tokens = TokenRequests::default();
+        let hosts = HostClassifier::new(&["listed.example".parse().unwrap()]);
         let challenge = |realm: &str| {
             let mut headers = HeaderMap::new();
             let value = format!("Bearer realm=\"{realm}\",service=\"r\"");

@@ -8,7 +8,7 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 use super::ini::{self, Section};
-use crate::environment::{self, Environment};
+use crate::environment::{self, LookupContext};
 use crate::login::Options;
 
 /// Sections by their names.
@@ -16,7 +16,7 @@ type Sections = BTreeMap<String, Section>;
 
 /// The variables and both files, at one moment.
 pub(crate) struct Config<'a> {
-    pub(super) env: &'a Environment,
+    pub(super) env: &'a LookupContext,
     pub(super) options: &'a Options,
     /// The name of the chosen profile.
     pub(super) name: String,
@@ -31,7 +31,7 @@ pub(crate) struct Config<'a> {
 }
 
 impl<'a> Config<'a> {
-    pub(crate) fn read(env: &'a Environment, options: &'a Options) -> Result<Self, String> {
+    pub(crate) fn read(env: &'a LookupContext, options: &'a Options) -> Result<Self, String> {
         let paths = [
             ("AWS_CONFIG_FILE", "~/.aws/config"),
             ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
@@ -120,7 +120,7 @@ fn of_kind(sections: &[(String, Section)], kind: &str) -> Sections {
 
 /// A file that is missing, or that this user may not read, has no sections.
 pub(super) fn read_sections(
-    env: &Environment,
+    env: &LookupContext,
     path: &str,
 ) -> Result<Vec<(String, Section)>, String> {
     let path = env.expand(path);

@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::ini::words;
 use super::sts::credential_of;
-use crate::environment::Environment;
+use crate::environment::LookupContext;
 
-pub(super) async fn run(env: &Environment, command: &str) -> Result<Credential, String> {
+pub(super) async fn run(env: &LookupContext, command: &str) -> Result<Credential, String> {
     let words = words(command).ok_or("a quote is not closed")?;
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     let (program, arguments) = words.split_first().ok_or("it names no program")?;

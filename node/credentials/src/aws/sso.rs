@@ -12,14 +12,14 @@ use reqsign_core::{Env as _, Error, FileRead, HttpSend, ProvideCredential as _, 
 
 use super::config::Config;
 use super::ini::Section;
-use crate::environment::Environment;
+use crate::environment::LookupContext;
 
 /// The name under which reqsign reads the profile.
 const PROFILE_FILE: &str = "profile";
 
 #[derive(Debug, Clone)]
 struct SsoClient {
-    env: Environment,
+    env: LookupContext,
     profile: String,
     /// The server that issues keys.
     portal: String,

@@ -17,7 +17,10 @@ fn object() -> Url {
 }
 
 /// A default profile. Its token service gives keys for an hour, and is busy for the requests that `is_busy` selects.
-fn with_profile(text: &str, is_busy: fn(usize) -> bool) -> (Environment, tempfile::NamedTempFile) {
+fn with_profile(
+    text: &str,
+    is_busy: fn(usize) -> bool,
+) -> (LookupContext, tempfile::NamedTempFile) {
     let (file, asked) = (tempfile::NamedTempFile::new().unwrap(), AtomicUsize::new(0));
     fs::write(&file, format!("[default]\n{text}")).unwrap();
     let mut environment = environment(&[
@@ -40,7 +43,7 @@ fn with_profile(text: &str, is_busy: fn(usize) -> bool) -> (Environment, tempfil
     (environment, file)
 }
 
-fn login_in(environment: Environment) -> Login {
+fn login_in(environment: LookupContext) -> Login {
     Login::new("s3", Options::default(), environment)
         .unwrap()
         .unwrap()

@@ -13,12 +13,12 @@ use dfnode_source::{Auth, Source, SourceConfig};
 
 use super::*;
 
-fn environment(variables: &[(&str, &str)]) -> Environment {
+fn environment(variables: &[(&str, &str)]) -> LookupContext {
     let routes = Arc::new(Routes::new(None, None, Vec::new()));
     let variables = variables
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Environment::of_process(routes, Vec::new()).with_only(variables)
+    LookupContext::of_process(routes, Vec::new()).with_only(variables)
 }
 
 fn login(scheme: &str, variables: &[(&str, &str)]) -> Login {

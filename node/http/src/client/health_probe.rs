@@ -12,8 +12,8 @@ use crate::dial::CONNECT_LIMIT;
 use crate::origin::Origin;
 use crate::response_class::is_throttled;
 use crate::upstream_health::{
-    Health, Incident, Incidents, OutageReason, OutageTimeout, PERIOD, ProbeSchedule, ProbeStage,
-    says_down,
+    FallbackTimeout, Health, Incident, Incidents, PERIOD, ProbeSchedule, ProbeStage,
+    StopWaitingReason, says_down,
 };
 
 /// Every request gets this long, so that a near server that has just recovered answers it.
@@ -44,8 +44,8 @@ impl HttpClient {
         &self,
         origin: &Origin,
         path: &str,
-        wait: OutageTimeout,
-    ) -> OutageReason {
+        wait: FallbackTimeout,
+    ) -> StopWaitingReason {
         let (came, question) = (Instant::now(), question_for(path));
         sleep(FIRST_LOOK).await;
         loop {
@@ -57,7 +57,7 @@ impl HttpClient {
                 }
                 watch.outage_reason(now, came, wait)
             });
-            if outage_reason == Some(OutageReason::Down) {
+            if outage_reason == Some(StopWaitingReason::Down) {
                 self.recheck(origin, question);
             }
             match outage_reason {

@@ -15,7 +15,7 @@ use tracing::warn;
 use super::http_proxy::HttpProxy;
 use super::no_proxy::DirectRule;
 use crate::origin::{Origin, Scheme};
-use crate::refusal_listener::RefusalListener;
+use crate::refusal_listener::RefusalObserver;
 use crate::upstream_health::{Health, Incidents};
 use crate::via::Via;
 
@@ -34,7 +34,7 @@ pub struct Routes {
     health: Health,
     /// When a request for each origin last came back to this node.
     loops: Mutex<BTreeMap<Origin, Instant>>,
-    refusal_listener: OnceLock<Weak<dyn RefusalListener>>,
+    refusal_listener: OnceLock<Weak<dyn RefusalObserver>>,
 }
 
 impl Routes {
@@ -59,11 +59,11 @@ impl Routes {
 
     /// Makes all clients with these routes report to `listener`. Only the first call has an effect.
     #[doc(hidden)]
-    pub fn report_refusals_to(&self, listener: Weak<dyn RefusalListener>) {
+    pub fn report_refusals_to(&self, listener: Weak<dyn RefusalObserver>) {
         let _ = self.refusal_listener.set(listener);
     }
 
-    pub(crate) fn refusal_listener(&self) -> Option<Arc<dyn RefusalListener>> {
+    pub(crate) fn refusal_listener(&self) -> Option<Arc<dyn RefusalObserver>> {
         self.refusal_listener.get()?.upgrade()
     }
 

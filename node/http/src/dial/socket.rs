@@ -39,7 +39,7 @@ pub fn keep_alive(stream: &TcpStream) {
     let _ = sockopt::set_tcp_keepcnt(stream, PROBES);
 }
 
-/// Sets the ACK deadline for a [`Socket`]'s next write.
+/// Sets the ACK deadline for a [`AckTimeoutSocket`]'s next write.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AckDeadline(Arc<AtomicU32>);
 
@@ -57,14 +57,14 @@ impl AckDeadline {
 
 /// A TCP connection whose requests must be acknowledged.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub(crate) struct AckTimeoutSocket {
     stream: TcpStream,
     expected: AckDeadline,
     /// When to clear `TCP_USER_TIMEOUT`. If left set, it would also close connections that are merely waiting.
     until: Option<Pin<Box<Sleep>>>,
 }
 
-impl Socket {
+impl AckTimeoutSocket {
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self {
             stream,
@@ -103,7 +103,7 @@ impl Socket {
     }
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for AckTimeoutSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -114,7 +114,7 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for AckTimeoutSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -166,8 +166,8 @@ mod tests {
         assert!(sockopt::socket_keepalive(&stream).unwrap());
         assert_eq!(sockopt::tcp_keepidle(&stream).unwrap(), PROBE_AFTER);
 
-        let mut socket = Socket::new(stream);
-        let limit = |socket: &Socket| sockopt::tcp_user_timeout(&socket.stream).unwrap();
+        let mut socket = AckTimeoutSocket::new(stream);
+        let limit = |socket: &AckTimeoutSocket| sockopt::tcp_user_timeout(&socket.stream).unwrap();
         socket.write_all(b"body").await.unwrap();
         assert_eq!(limit(&socket), 0);
         let ack_deadline = socket.ack_deadline();

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::socket::{AckDeadline, Socket};
+use super::socket::{AckDeadline, AckTimeoutSocket};
 
 /// A connection to a server or to the upstream proxy in front of it.
 #[derive(Debug)]
@@ -16,16 +16,16 @@ pub struct Stream(PlainOrTls);
 
 #[derive(Debug)]
 enum PlainOrTls {
-    Plain(Socket),
-    Tls(Box<TlsStream<Socket>>),
+    Plain(AckTimeoutSocket),
+    Tls(Box<TlsStream<AckTimeoutSocket>>),
 }
 
 impl Stream {
     pub(crate) fn plain(stream: TcpStream) -> Self {
-        Self(PlainOrTls::Plain(Socket::new(stream)))
+        Self(PlainOrTls::Plain(AckTimeoutSocket::new(stream)))
     }
 
-    pub(crate) fn tls(stream: TlsStream<Socket>) -> Self {
+    pub(crate) fn tls(stream: TlsStream<AckTimeoutSocket>) -> Self {
         Self(PlainOrTls::Tls(Box::new(stream)))
     }
 

@@ -16,7 +16,7 @@ use hyper::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 
 pub use self::incidents::{Incident, Incidents, Occurrences};
-pub use self::probe_schedule::{OutageReason, OutageTimeout};
+pub use self::probe_schedule::{FallbackTimeout, StopWaitingReason};
 pub(crate) use self::probe_schedule::{PERIOD, ProbeSchedule, ProbeStage};
 use crate::origin::Origin;
 use crate::response_class::classify;

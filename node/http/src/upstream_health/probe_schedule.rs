@@ -16,14 +16,14 @@ const MARGIN_DIVISOR: u32 = 8;
 
 /// How long a caller waits before something may stand in for the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OutageTimeout {
+pub struct FallbackTimeout {
     /// The time for a server that answers nothing at all. It includes the time that earlier callers have waited.
     pub silence: Duration,
     /// The time for a server that is alive.
     pub limit: Duration,
 }
 
-impl OutageTimeout {
+impl FallbackTimeout {
     /// After this time a request is late. That only starts something else.
     pub const LATE: Duration = Duration::from_secs(2);
 
@@ -60,14 +60,14 @@ impl OutageTimeout {
 
 /// Why a caller need not wait any longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OutageReason {
+pub enum StopWaitingReason {
     /// The server is down.
     Down,
     /// The server may be alive, but the client is about to give up.
     Late,
 }
 
-impl OutageReason {
+impl StopWaitingReason {
     /// The cause in the list of problems.
     pub const fn cause(self) -> &'static str {
         match self {
@@ -110,8 +110,8 @@ impl ProbeSchedule {
             self.silence = None;
         }
         let is_due = match self.silence {
-            Some(_) => is_older(PERIOD, now) || is_older(OutageTimeout::LATE, came),
-            None => now >= came + OutageTimeout::LATE && is_older(PERIOD, now),
+            Some(_) => is_older(PERIOD, now) || is_older(FallbackTimeout::LATE, came),
+            None => now >= came + FallbackTimeout::LATE && is_older(PERIOD, now),
         };
         if is_due {
             self.asked = Some(now);
@@ -143,19 +143,19 @@ impl ProbeSchedule {
         &self,
         now: Instant,
         came: Instant,
-        wait: OutageTimeout,
-    ) -> Option<OutageReason> {
+        wait: FallbackTimeout,
+    ) -> Option<StopWaitingReason> {
         let has_had_its_chance = self
             .asked
             .is_some_and(|asked| now >= asked.min(came) + LAST_CHANCE);
         // A request was late before the first question.
         let is_silent = self
             .silence
-            .is_some_and(|(_, since)| now - since + OutageTimeout::LATE >= wait.silence);
+            .is_some_and(|(_, since)| now - since + FallbackTimeout::LATE >= wait.silence);
         if is_silent && has_had_its_chance {
-            return Some(OutageReason::Down);
+            return Some(StopWaitingReason::Down);
         }
-        (now - came >= wait.limit).then_some(OutageReason::Late)
+        (now - came >= wait.limit).then_some(StopWaitingReason::Late)
     }
 }
 
@@ -169,9 +169,9 @@ mod tests {
     fn wait_from(
         now: &mut Instant,
         watch: &mut ProbeSchedule,
-        wait: OutageTimeout,
+        wait: FallbackTimeout,
         server: impl Fn(&mut ProbeSchedule, Instant, u128),
-    ) -> Option<(OutageReason, u128)> {
+    ) -> Option<(StopWaitingReason, u128)> {
         let came = *now;
         (0..2000).find_map(|_| {
             *now += TICK;
@@ -186,10 +186,10 @@ mod tests {
     fn a_live_server_gets_each_clients_whole_time() {
         let (mut now, mut watch) = (Instant::now(), ProbeSchedule::default());
         let mut wait = |wait| wait_from(&mut now, &mut watch, wait, |it, _, _| it.answered());
-        assert_eq!(wait(OutageTimeout::PATIENT), None);
+        assert_eq!(wait(FallbackTimeout::PATIENT), None);
         for _ in 0..2 {
-            let of_hub = OutageTimeout::PATIENT.before(Duration::from_secs(10));
-            assert_eq!(wait(of_hub), Some((OutageReason::Late, 8800)));
+            let of_hub = FallbackTimeout::PATIENT.before(Duration::from_secs(10));
+            assert_eq!(wait(of_hub), Some((StopWaitingReason::Late, 8800)));
         }
     }
 
@@ -199,8 +199,8 @@ mod tests {
         let hung = |watch: &mut ProbeSchedule, now, _| watch.reached(now, ProbeStage::Sent);
         for (pause, expected) in [(0, 27_500), (0, 1000), (30, 1000), (60, 27_500)] {
             now += Duration::from_secs(pause);
-            let waited = wait_from(&mut now, &mut watch, OutageTimeout::PATIENT, hung);
-            assert_eq!(waited, Some((OutageReason::Down, expected)));
+            let waited = wait_from(&mut now, &mut watch, FallbackTimeout::PATIENT, hung);
+            assert_eq!(waited, Some((StopWaitingReason::Down, expected)));
         }
     }
 
@@ -208,10 +208,13 @@ mod tests {
     fn an_impatient_caller_shortens_no_other_wait() {
         let (mut now, mut watch) = (Instant::now(), ProbeSchedule::default());
         let mut wait = |wait| wait_from(&mut now, &mut watch, wait, |_, _, _| ());
-        assert_eq!(wait(OutageTimeout::BRIEF), Some((OutageReason::Down, 5000)));
         assert_eq!(
-            wait(OutageTimeout::PATIENT),
-            Some((OutageReason::Down, 22_500))
+            wait(FallbackTimeout::BRIEF),
+            Some((StopWaitingReason::Down, 5000))
+        );
+        assert_eq!(
+            wait(FallbackTimeout::PATIENT),
+            Some((StopWaitingReason::Down, 22_500))
         );
     }
 
@@ -226,9 +229,9 @@ mod tests {
         let waited = wait_from(
             &mut Instant::now(),
             &mut ProbeSchedule::default(),
-            OutageTimeout::PATIENT,
+            FallbackTimeout::PATIENT,
             slow,
         );
-        assert_eq!(waited, Some((OutageReason::Down, 102_500)));
+        assert_eq!(waited, Some((StopWaitingReason::Down, 102_500)));
     }
 }

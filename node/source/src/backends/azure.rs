@@ -13,7 +13,7 @@ use crate::listing::{Page, bounded};
 use crate::request::auth::Auth;
 use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
-use crate::sign::{self, HttpRules, Signer};
+use crate::sign::{self, HttpDialect, Signer};
 
 /// The version of the API. Without one, entity tags lack their quotes. Later ones encode some listed names.
 const API_VERSION: &str = "2020-10-02";
@@ -30,7 +30,7 @@ fn is_folder(blob: &Fields) -> bool {
         && matches!(blob.get("Content-Length"), None | Some("0"))
 }
 
-impl HttpRules for Azure {
+impl HttpDialect for Azure {
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(async move {
             let version = HeaderValue::from_static(API_VERSION);

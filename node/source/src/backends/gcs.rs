@@ -12,7 +12,7 @@ use crate::backends::url_parts::with_query;
 use crate::listing::{Page, bounded};
 use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
-use crate::sign::HttpRules;
+use crate::sign::HttpDialect;
 
 pub(super) struct Gcs;
 
@@ -33,7 +33,7 @@ struct Item {
     md5_hash: Option<String>,
 }
 
-impl HttpRules for Gcs {}
+impl HttpDialect for Gcs {}
 
 impl Backend for Gcs {
     fn scheme(&self) -> &'static str {

@@ -14,15 +14,15 @@ use crate::backends::url_parts::{self, DecodedUrl, below, encode_path, with_quer
 use crate::listing::{Entry, Page, bounded};
 use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
-use crate::sign::HttpRules;
-use crate::unconditional_ranges::{FileStat, Ranged};
+use crate::sign::HttpDialect;
+use crate::unconditional_ranges::{FileStat, RangeReadable};
 
 /// A scheme: `swebhdfs` is for https, and the others are for http.
 pub(super) struct Hdfs(pub(super) &'static str);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Status {
+struct FileStatus {
     path_suffix: String,
     r#type: String,
     length: u64,
@@ -40,7 +40,7 @@ struct FileStatusReply<T> {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ListStatusReply {
-    file_statuses: FileStatusReply<Vec<Status>>,
+    file_statuses: FileStatusReply<Vec<FileStatus>>,
 }
 
 #[derive(Deserialize)]
@@ -52,11 +52,11 @@ struct PartialListing {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listing {
+struct ListBatchReply {
     directory_listing: PartialListing,
 }
 
-impl Status {
+impl FileStatus {
     /// `None` unless this is a file.
     fn description(&self) -> Option<FileStat> {
         let version = format!("{} {}", self.file_id, self.modification_time);
@@ -72,7 +72,7 @@ fn operation(
     with_query(requester.backend.resolve(requester.url())?.as_str(), query).map_err(final_)
 }
 
-impl HttpRules for Hdfs {}
+impl HttpDialect for Hdfs {}
 
 impl Backend for Hdfs {
     fn scheme(&self) -> &'static str {
@@ -102,8 +102,8 @@ impl Backend for Hdfs {
         with_query(&url, &[]).map_err(final_)
     }
 
-    fn ranged<'a>(&self, requester: Requester<'a>) -> Option<Box<dyn Ranged + 'a>> {
-        Some(Box::new(File(requester)))
+    fn ranged<'a>(&self, requester: Requester<'a>) -> Option<Box<dyn RangeReadable + 'a>> {
+        Some(Box::new(FileRangeReader(requester)))
     }
 
     fn list<'a>(
@@ -113,10 +113,10 @@ impl Backend for Hdfs {
     ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
             let query = [("op", Some("LISTSTATUS_BATCH")), ("startAfter", cursor)];
-            let listing: Listing = requester.json(operation(requester, &query)?).await?;
+            let listing: ListBatchReply = requester.json(operation(requester, &query)?).await?;
             let batch = listing.directory_listing;
             let all = batch.partial_listing.file_statuses.file_status;
-            let entry = |status: &Status| {
+            let entry = |status: &FileStatus| {
                 let name = &status.path_suffix;
                 let Some(description) = status.description() else {
                     let name = format!("{name}/");
@@ -133,13 +133,13 @@ impl Backend for Hdfs {
     }
 }
 
-struct File<'a>(Requester<'a>);
+struct FileRangeReader<'a>(Requester<'a>);
 
-impl Ranged for File<'_> {
+impl RangeReadable for FileRangeReader<'_> {
     fn describe(&self) -> SourceFuture<'_, FileStat> {
         Box::pin(async {
             let url = operation(&self.0, &[("op", Some("GETFILESTATUS"))])?;
-            let found: FileStatusReply<Status> = self.0.json(url).await?;
+            let found: FileStatusReply<FileStatus> = self.0.json(url).await?;
             let description = found.file_status.description();
             description.ok_or_else(|| final_("the URL names a folder; download it with -r"))
         })

@@ -17,7 +17,7 @@ use crate::request::metadata_requests::Requester;
 use crate::response::Response;
 use crate::response::failure::{SourceFuture, final_, transient};
 use crate::response::head::text;
-use crate::sign::{self, HttpRules, Key, Signer};
+use crate::sign::{self, HttpDialect, Key, Signer};
 
 /// Precedes a cursor of the first version of the listing.
 const MARKER: &str = "marker:";
@@ -233,7 +233,7 @@ impl S3 {
     }
 }
 
-impl HttpRules for S3 {
+impl HttpDialect for S3 {
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(self.sign_with(signer, request))
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient;
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use dfnode_tracker::SourceFailure;
 use rustix::fs::{AtFlags, CWD, FileType, OFlags, StatxAttributes, StatxFlags, fcntl_getfl, statx};
 use tokio::sync::Semaphore;
@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::{Sharing, TRUSTED_THREADS, UNTRUSTED_THREADS, blocking};
 use crate::response::failure::{SourceFuture, final_, transient};
-use crate::unconditional_ranges::{FileStat, Ranged};
+use crate::unconditional_ranges::{FileStat, RangeReadable};
 
 /// Describing a file is cheap, so chunks are short.
 const CHUNK_BYTES: u64 = 1024 * 1024;
@@ -29,7 +29,7 @@ const COARSE_TICK: Duration = Duration::from_secs(2);
 
 /// A file in the state in which the caller passed it.
 pub(super) struct OpenFile {
-    descriptor: Arc<Descriptor>,
+    descriptor: Arc<UntrustedFd>,
     threads: &'static Semaphore,
     passed: FileStat,
 }
@@ -40,7 +40,7 @@ fn unreadable(error: &io::Error) -> SourceFailure {
 
 impl OpenFile {
     pub(super) async fn check(
-        descriptor: Arc<Descriptor>,
+        descriptor: Arc<UntrustedFd>,
         path: PathBuf,
         mounts: Vec<PathBuf>,
     ) -> Result<(Self, Sharing), SourceFailure> {
@@ -84,7 +84,7 @@ impl OpenFile {
 }
 
 async fn metadata(
-    descriptor: &Arc<Descriptor>,
+    descriptor: &Arc<UntrustedFd>,
     threads: &'static Semaphore,
 ) -> Result<Metadata, SourceFailure> {
     let descriptor = Arc::clone(descriptor);
@@ -142,7 +142,7 @@ fn check_path(path: &Path, passed: &Metadata) -> Result<(), String> {
     Ok(())
 }
 
-impl Ranged for OpenFile {
+impl RangeReadable for OpenFile {
     fn describe(&self) -> SourceFuture<'_, FileStat> {
         Box::pin(async {
             let found = FileStat::of_file(&metadata(&self.descriptor, self.threads).await?);

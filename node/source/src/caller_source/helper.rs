@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use dfnode_tracker::SourceFailure;
 use rustix::net::sockopt::socket_domain;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, recv, send};
@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::response::failure::{SourceFuture, final_, transient};
-use crate::unconditional_ranges::{FileStat, MAX_CHUNK_BYTES, Ranged};
+use crate::unconditional_ranges::{FileStat, MAX_CHUNK_BYTES, RangeReadable};
 
 /// How long a helper may take for one question.
 pub const TIME_LIMIT: Duration = Duration::from_mins(2);
@@ -111,7 +111,7 @@ pub(super) fn is_roots(path: &Path) -> bool {
 pub(super) struct HelperLink(Arc<Mutex<Option<UnixStream>>>);
 
 impl HelperLink {
-    pub(super) fn new(descriptor: &Descriptor) -> Result<Self, SourceFailure> {
+    pub(super) fn new(descriptor: &UntrustedFd) -> Result<Self, SourceFailure> {
         // Closing any other socket may block.
         let is_unix = socket_domain(descriptor) == Ok(AddressFamily::UNIX);
         let register = || {
@@ -175,7 +175,7 @@ async fn receive(socket: &UnixStream, mut bytes: &mut [u8]) -> io::Result<()> {
     Ok(())
 }
 
-impl Ranged for HelperLink {
+impl RangeReadable for HelperLink {
     fn describe(&self) -> SourceFuture<'_, FileStat> {
         Box::pin(async {
             let text = self.ask(DESCRIBE, 0).await?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use dfnode_tracker::{SourceFailure, VersionId};
 use tokio::sync::Semaphore;
 use url::Url;
@@ -17,7 +17,7 @@ use url::Url;
 use self::file::OpenFile;
 use self::helper::HelperLink;
 use crate::response::failure::{final_, transient};
-use crate::unconditional_ranges::Ranged;
+use crate::unconditional_ranges::RangeReadable;
 
 /// The scheme of files.
 pub const FILE_SCHEME: &str = "file";
@@ -29,9 +29,9 @@ static UNTRUSTED_THREADS: Semaphore = Semaphore::const_new(16);
 
 /// The way to a caller's file or helper. Clones share it.
 #[derive(Clone)]
-pub struct CallerSource(Arc<dyn Ranged>);
+pub struct CallerSourceHandle(Arc<dyn RangeReadable>);
 
-/// Whether other hosts may have what a [`CallerSource`] gives.
+/// Whether other hosts may have what a [`CallerSourceHandle`] gives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sharing {
     /// They may. The caller has just shown that it may read this version, if there is one.
@@ -40,14 +40,14 @@ pub enum Sharing {
     Unshared(String),
 }
 
-impl CallerSource {
+impl CallerSourceHandle {
     /// Checks that `descriptor` is a readable file. It is shared if it is the one at `url`, on one of `mounts`.
     ///
     /// # Errors
     /// If it is no such file.
     #[dfnode_base::compiled_once]
     pub async fn file(
-        descriptor: Arc<Descriptor>,
+        descriptor: Arc<UntrustedFd>,
         url: &Url,
         mounts: Vec<PathBuf>,
     ) -> Result<(Self, Sharing), SourceFailure> {
@@ -63,7 +63,7 @@ impl CallerSource {
     /// If `descriptor` is no socket, or the program refuses the caller.
     #[dfnode_base::compiled_once]
     pub async fn helper(
-        descriptor: Arc<Descriptor>,
+        descriptor: Arc<UntrustedFd>,
         url: &Url,
         program: PathBuf,
     ) -> Result<(Self, Sharing), SourceFailure> {
@@ -87,18 +87,18 @@ impl CallerSource {
         Ok((Self(Arc::new(link)), sharing))
     }
 
-    pub(crate) fn ranged(&self) -> &dyn Ranged {
+    pub(crate) fn ranged(&self) -> &dyn RangeReadable {
         &*self.0
     }
 }
 
-impl PartialEq for CallerSource {
+impl PartialEq for CallerSourceHandle {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
-impl Eq for CallerSource {}
+impl Eq for CallerSourceHandle {}
 
 /// Runs `work` on one of `threads`, which stays taken until it returns.
 async fn blocking<T: Send + 'static>(

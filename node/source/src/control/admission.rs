@@ -60,7 +60,7 @@ pub enum Urgency {
 
 /// Who asks.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingRequest {
+pub(super) struct AdmissionRequest {
     /// A hash of the credential.
     pub(super) caller: u64,
     /// The operator's limit, which counts the requests that have the same.
@@ -70,7 +70,7 @@ pub(super) struct PendingRequest {
     pub(super) was_refused: bool,
 }
 
-impl PendingRequest {
+impl AdmissionRequest {
     /// The part of its cap that it may fill. Content leaves a place to questions, which cannot wait for a download.
     fn usable_cap(self) -> usize {
         match self.urgency {
@@ -84,18 +84,18 @@ impl PendingRequest {
 /// An open request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OpenRequest {
-    applicant: PendingRequest,
+    applicant: AdmissionRequest,
     admitted: Instant,
     /// The open requests when it was admitted, with itself.
     level: usize,
     is_probe: bool,
     /// Who has given it content, if anybody.
-    served_by: Option<Responder>,
+    served_by: Option<AnsweredBy>,
 }
 
 /// Who has responded to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Responder {
+pub enum AnsweredBy {
     /// The server itself.
     Origin,
     /// Another one, to which it redirects. What flows from there says nothing about the server's own state.
@@ -106,27 +106,27 @@ pub enum Responder {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Refusal {
     /// With a status, and perhaps the pause that the server asks for.
-    Busy(Responder, Option<Duration>),
+    Busy(AnsweredBy, Option<Duration>),
     /// The connection was refused or closed.
     Disconnected,
 }
 
-/// The responses with content from one kind of [`Responder`].
+/// The responses with content from one kind of [`AnsweredBy`].
 #[derive(Debug, Default)]
-struct ServedCounts {
+struct ResponseActivity {
     open: usize,
     last_end: Option<Instant>,
 }
 
 /// The refusals of one request.
 #[derive(Debug, Default)]
-pub(super) struct RefusalCount {
+pub(super) struct RefusalsPerRequest {
     at_limit: u32,
     at_quota: u32,
     last: Option<Instant>,
 }
 
-impl RefusalCount {
+impl RefusalsPerRequest {
     pub(super) const fn has_any(&self) -> bool {
         self.last.is_some()
     }
@@ -173,7 +173,7 @@ impl LimitProbes {
 }
 
 impl LearnedLimit {
-    fn next_probe(&self, applicant: PendingRequest) -> Instant {
+    fn next_probe(&self, applicant: AdmissionRequest) -> Instant {
         let probes = self.probes[usize::from(applicant.was_refused)];
         probes.last + probes.interval
     }
@@ -189,7 +189,7 @@ impl LearnedLimit {
 
 struct Waiter<T> {
     id: u64,
-    applicant: PendingRequest,
+    applicant: AdmissionRequest,
     waker: T,
 }
 
@@ -200,7 +200,7 @@ pub(super) struct Admission<T> {
     optional: usize,
     /// Those with a cap, by that.
     capped: BTreeMap<usize, usize>,
-    served: [ServedCounts; 2],
+    served: [ResponseActivity; 2],
     limits: BTreeMap<u64, LearnedLimit>,
     queue: VecDeque<Waiter<T>>,
     next_id: u64,
@@ -250,7 +250,7 @@ impl<T> Admission<T> {
     pub(super) fn optional_places(
         &self,
         now: Instant,
-        applicant: PendingRequest,
+        applicant: AdmissionRequest,
     ) -> (usize, usize) {
         let limit = self.limit(now, applicant.caller);
         let width = limit.map_or(usize::MAX, |it| it.optional_width(now));
@@ -261,12 +261,12 @@ impl<T> Admission<T> {
         (allowed, free.min(self.free_of_cap(applicant)))
     }
 
-    fn free_of_cap(&self, applicant: PendingRequest) -> usize {
+    fn free_of_cap(&self, applicant: AdmissionRequest) -> usize {
         let open = self.capped.get(&applicant.cap).copied().unwrap_or(0);
         applicant.usable_cap().saturating_sub(open)
     }
 
-    pub(super) fn fits(&self, now: Instant, applicant: PendingRequest) -> bool {
+    pub(super) fn fits(&self, now: Instant, applicant: AdmissionRequest) -> bool {
         let fits_limit = |it: &LearnedLimit| {
             now >= it.paused_until && (self.open < it.width || now >= it.next_probe(applicant))
         };
@@ -280,7 +280,7 @@ impl<T> Admission<T> {
             }
     }
 
-    fn admit(&mut self, now: Instant, applicant: PendingRequest) -> OpenRequest {
+    fn admit(&mut self, now: Instant, applicant: AdmissionRequest) -> OpenRequest {
         self.limits
             .retain(|_, it| now - it.refused < LIMIT_LIFETIME);
         self.open += 1;
@@ -313,14 +313,14 @@ impl<T> Admission<T> {
     pub(super) fn try_admit(
         &mut self,
         now: Instant,
-        applicant: PendingRequest,
+        applicant: AdmissionRequest,
     ) -> Option<OpenRequest> {
         self.fits(now, applicant)
             .then(|| self.admit(now, applicant))
     }
 
     /// Queues a request. Returns the id with which it can [leave](Self::cancel).
-    pub(super) fn enqueue(&mut self, applicant: PendingRequest, waker: T) -> u64 {
+    pub(super) fn enqueue(&mut self, applicant: AdmissionRequest, waker: T) -> u64 {
         self.next_id += 1;
         let waiter = Waiter {
             id: self.next_id,
@@ -354,14 +354,18 @@ impl<T> Admission<T> {
     }
 
     /// When time alone may let a request go on.
-    pub(super) fn poll_timeout(&self, now: Instant, applicant: PendingRequest) -> Option<Instant> {
+    pub(super) fn poll_timeout(
+        &self,
+        now: Instant,
+        applicant: AdmissionRequest,
+    ) -> Option<Instant> {
         let limit = self.limit(now, applicant.caller)?;
         let times = [limit.paused_until, limit.next_probe(applicant)];
         times.into_iter().find(|at| now < *at)
     }
 
     /// Records that a request has got content.
-    pub(super) fn on_served(&mut self, now: Instant, slot: &mut OpenRequest, by: Responder) {
+    pub(super) fn on_served(&mut self, now: Instant, slot: &mut OpenRequest, by: AnsweredBy) {
         if slot.served_by.is_some() {
             return;
         }
@@ -395,7 +399,7 @@ impl<T> Admission<T> {
     pub(super) fn is_crowded(
         &self,
         now: Instant,
-        responder: Responder,
+        responder: AnsweredBy,
         since: Instant,
         heard: Option<Instant>,
     ) -> bool {
@@ -448,16 +452,16 @@ impl<T> Admission<T> {
         &mut self,
         now: Instant,
         slot: &OpenRequest,
-        strikes: &mut RefusalCount,
+        strikes: &mut RefusalsPerRequest,
         refusal: Refusal,
         heard: Option<Instant>,
     ) -> AfterRefusal {
-        let PendingRequest {
+        let AdmissionRequest {
             caller, urgency, ..
         } = slot.applicant;
         let (responder, named) = match refusal {
             Refusal::Busy(responder, pause) => (responder, pause.unwrap_or_default()),
-            Refusal::Disconnected => (Responder::Origin, Duration::ZERO),
+            Refusal::Disconnected => (AnsweredBy::Origin, Duration::ZERO),
         };
         let others = self.open - 1;
         if urgency == Urgency::Optional {

@@ -147,7 +147,7 @@ impl RateAtConcurrency {
 pub(super) struct Levels([RateAtConcurrency; LEVELS]);
 
 /// What the levels say. The rates are in bytes per second.
-pub(super) struct LevelVerdict {
+pub(super) struct BestConcurrency {
     pub(super) width: TargetConcurrency,
     /// The rate of one response among the fewest.
     pub(super) single_rate: u64,
@@ -172,7 +172,7 @@ impl Levels {
     }
 
     /// Returns `None` until a level counts.
-    pub(super) fn finding(&self, now: Instant) -> Option<LevelVerdict> {
+    pub(super) fn finding(&self, now: Instant) -> Option<BestConcurrency> {
         let mut levels = self.0.iter();
         let fewest = levels
             .by_ref()
@@ -206,7 +206,7 @@ impl Levels {
             (true, false) => TargetConcurrency::Growing(times(GROWTH)),
             (true, true) => TargetConcurrency::Settled(times(HEADROOM)),
         };
-        Some(LevelVerdict {
+        Some(BestConcurrency {
             width,
             single_rate: fewest.rate_of_each(),
             best_rate: best.rate() as u64,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::admission::{
-    Admission, AfterRefusal, OpenRequest, PendingRequest, Refusal, RefusalCount,
+    Admission, AdmissionRequest, AfterRefusal, OpenRequest, Refusal, RefusalsPerRequest,
 };
 use super::concurrency_levels::TargetConcurrency;
 use super::rates::{MAX_READS_ON_TRIAL, Rates};
@@ -86,7 +86,7 @@ impl<T> Controller<T> {
         &mut self,
         now: Instant,
         slot: &OpenRequest,
-        strikes: &mut RefusalCount,
+        strikes: &mut RefusalsPerRequest,
         refusal: Refusal,
     ) -> AfterRefusal {
         let before = self.last_refusal.replace(now);
@@ -101,7 +101,7 @@ impl<T> Controller<T> {
     pub(super) fn width(
         &self,
         now: Instant,
-        applicant: PendingRequest,
+        applicant: AdmissionRequest,
         open: usize,
         connections: usize,
     ) -> TargetConcurrency {

@@ -10,7 +10,7 @@ use super::request_gate::Gate;
 
 /// The long reads of all servers, and the bytes that they have reserved.
 #[derive(Debug, Default)]
-pub(super) struct ReservedMemory {
+pub(super) struct HostReservations {
     reads: AtomicU64,
     reserved: AtomicU64,
 }
@@ -41,13 +41,13 @@ pub(crate) struct ReadAllowance {
 }
 
 /// Counts a long read and its memory until it is dropped.
-pub(crate) struct ReadShare {
+pub(crate) struct ReservationGuard {
     pub(crate) gate: Gate,
     resources: ReadResources,
     reserved: u64,
 }
 
-impl ReadShare {
+impl ReservationGuard {
     pub(crate) fn take(gate: Gate, resources: ReadResources) -> Self {
         let mut controller = gate.server.controller.lock();
         controller.rates.advance(Instant::now());
@@ -88,7 +88,7 @@ impl ReadShare {
     }
 }
 
-impl Drop for ReadShare {
+impl Drop for ReservationGuard {
     fn drop(&mut self) {
         self.reserve(0);
         self.gate.server.memory.reads.fetch_sub(1, Relaxed);

@@ -27,15 +27,15 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use url::{Position, Url};
 
-pub use self::admission::{Responder, Urgency};
+pub use self::admission::{AnsweredBy, Urgency};
 pub(crate) use self::concurrency_levels::TargetConcurrency;
 use self::controller::Controller;
 pub(crate) use self::controller::MAX_WEB_CONNECTIONS;
-use self::fair_share::ReservedMemory;
-pub(crate) use self::fair_share::{ReadAllowance, ReadResources, ReadShare};
+use self::fair_share::HostReservations;
+pub(crate) use self::fair_share::{ReadAllowance, ReadResources, ReservationGuard};
 use self::request_gate::Permit;
 pub(crate) use self::request_gate::is_refusal;
-pub use self::request_gate::{Gate, Reply};
+pub use self::request_gate::{Gate, RequestOutcome};
 pub(crate) use self::response_meter::ResponseMeter;
 
 /// Beyond this many servers, those without a request are forgotten, unless they have lately refused one.
@@ -53,7 +53,7 @@ type QueuedDownloads = Mutex<BTreeMap<[u8; 32], usize>>;
 #[derive(Default)]
 pub(crate) struct ServerControllers {
     all: Mutex<BTreeMap<String, Arc<Server>>>,
-    memory: Arc<ReservedMemory>,
+    memory: Arc<HostReservations>,
     caps: RwLock<Option<ConnectionCaps>>,
     queued: Arc<QueuedDownloads>,
 }
@@ -108,7 +108,7 @@ impl fmt::Debug for ServerControllers {
 pub(crate) struct Server {
     name: String,
     controller: Mutex<Controller<oneshot::Sender<Permit>>>,
-    memory: Arc<ReservedMemory>,
+    memory: Arc<HostReservations>,
     queued: Arc<QueuedDownloads>,
     /// The caller and the path of the request that was served last.
     served_path: Mutex<(u64, String)>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::concurrency_levels::{
-    LevelTimes, LevelVerdict, Levels, Sample, TargetConcurrency, level_of,
+    BestConcurrency, LevelTimes, Levels, Sample, TargetConcurrency, level_of,
 };
 
 /// The rates are forgotten after a pause of this length, because the next file may be served differently.
@@ -88,7 +88,7 @@ impl Rates {
     }
 
     /// Returns `None` until a level counts.
-    pub(super) fn finding(&self, now: Instant) -> Option<LevelVerdict> {
+    pub(super) fn finding(&self, now: Instant) -> Option<BestConcurrency> {
         self.samples.levels.finding(now)
     }
 

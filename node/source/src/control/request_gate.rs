@@ -18,7 +18,7 @@ use tracing::info;
 
 use super::Server;
 use super::admission::{
-    AfterRefusal, OpenRequest, PendingRequest, Refusal, RefusalCount, Responder, Urgency,
+    AdmissionRequest, AfterRefusal, AnsweredBy, OpenRequest, Refusal, RefusalsPerRequest, Urgency,
 };
 use crate::held::{Held, held};
 use crate::response::failure::named_pause;
@@ -35,9 +35,9 @@ const MAX_SINGLED_OUT: u32 = 2;
 const TURNED_AWAY_WITHIN: Duration = Duration::from_secs(2);
 
 /// The outcome of a request, as far as the controller cares.
-pub enum Reply<'a> {
+pub enum RequestOutcome<'a> {
     /// The response at the end of any redirects.
-    Response(&'a mut Response<Body>, Responder),
+    Response(&'a mut Response<Body>, AnsweredBy),
     /// The connection was refused or closed.
     Disconnected,
     /// It has failed in another way.
@@ -49,7 +49,7 @@ pub enum Reply<'a> {
 /// The requests of one gate share a place while any of their bodies is open, so none waits for another.
 pub struct Gate {
     pub(super) server: Arc<Server>,
-    pub(super) applicant: PendingRequest,
+    pub(super) applicant: AdmissionRequest,
     /// The download that its requests belong to, or zeros.
     pub(crate) download: [u8; 32],
     place: Mutex<Weak<Permit>>,
@@ -128,7 +128,7 @@ impl Gate {
         hasher.finalize_xof().fill(&mut caller);
         Self {
             server,
-            applicant: PendingRequest {
+            applicant: AdmissionRequest {
                 caller: u64::from_le_bytes(caller),
                 cap,
                 urgency,
@@ -197,7 +197,7 @@ impl Gate {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let (heard, admission) = (controller.rates.heard, &mut controller.admission);
         let serves = |responder| admission.is_crowded(now, responder, since, heard);
-        let is_crowded = (serves(Responder::Origin) || serves(Responder::RedirectTarget))
+        let is_crowded = (serves(AnsweredBy::Origin) || serves(AnsweredBy::RedirectTarget))
             && (!only_for_parts || admission.has_optional());
         if is_crowded {
             admission.narrow(now, self.applicant.caller, None);
@@ -207,7 +207,7 @@ impl Gate {
 
     /// Waits for a place, for a request that `began` then. Returns `None` if an optional one finds none.
     async fn enter(&self, began: Instant, was_refused: bool) -> Option<Permit> {
-        let mut applicant = PendingRequest {
+        let mut applicant = AdmissionRequest {
             was_refused,
             ..self.applicant
         };
@@ -223,7 +223,7 @@ impl Gate {
         self.enter_as(applicant).await
     }
 
-    async fn enter_as(&self, applicant: PendingRequest) -> Option<Permit> {
+    async fn enter_as(&self, applicant: AdmissionRequest) -> Option<Permit> {
         let server = &self.server;
         server.dispatch();
         let (_queued, turn) = {
@@ -261,7 +261,7 @@ impl Gate {
     pub async fn send<T, F: Future<Output = T>>(
         &self,
         send: impl Fn() -> F,
-        reply: fn(&mut T) -> Reply<'_>,
+        reply: fn(&mut T) -> RequestOutcome<'_>,
     ) -> Option<T> {
         self.send_checked(send, reply, || future::ready(false))
             .await
@@ -272,11 +272,11 @@ impl Gate {
     pub(crate) async fn send_checked<T, F: Future<Output = T>, C: Future<Output = bool>>(
         &self,
         send: impl Fn() -> F,
-        reply: fn(&mut T) -> Reply<'_>,
+        reply: fn(&mut T) -> RequestOutcome<'_>,
         serves_others: impl Fn() -> C,
     ) -> Option<T> {
         let mut singled_out = 0;
-        let (began, mut strikes) = (Instant::now(), RefusalCount::default());
+        let (began, mut strikes) = (Instant::now(), RefusalsPerRequest::default());
         loop {
             let shared = self.place.lock().upgrade();
             let is_nested = shared.is_some();
@@ -287,23 +287,23 @@ impl Gate {
             let asked = Instant::now();
             let mut outcome = send().await;
             let refusal = match reply(&mut outcome) {
-                Reply::Response(response, by) if is_refusal(response.status()) => {
+                RequestOutcome::Response(response, by) if is_refusal(response.status()) => {
                     Refusal::Busy(by, named_pause(response.headers()))
                 }
-                Reply::Response(response, by) => {
+                RequestOutcome::Response(response, by) => {
                     self.accept(permit, asked, response, by);
                     return Some(outcome);
                 }
-                Reply::Disconnected if asked.elapsed() < TURNED_AWAY_WITHIN => {
+                RequestOutcome::Disconnected if asked.elapsed() < TURNED_AWAY_WITHIN => {
                     Refusal::Disconnected
                 }
-                Reply::Disconnected | Reply::Failed => return Some(outcome),
+                RequestOutcome::Disconnected | RequestOutcome::Failed => return Some(outcome),
             };
             let is_repeated = strikes.has_any();
             if is_nested || self.judge(&permit, &mut strikes, refusal) == AfterRefusal::Fail {
                 return Some(outcome);
             }
-            if is_repeated && matches!(refusal, Refusal::Busy(Responder::Origin, _)) {
+            if is_repeated && matches!(refusal, Refusal::Busy(AnsweredBy::Origin, _)) {
                 let is_singled_out = serves_others().await;
                 singled_out = if is_singled_out { singled_out + 1 } else { 0 };
             }
@@ -314,8 +314,8 @@ impl Gate {
             }
             drop(permit);
             let body = match reply(&mut outcome) {
-                Reply::Response(response, _) => std::mem::take(response.body_mut()),
-                Reply::Disconnected | Reply::Failed => Body::default(),
+                RequestOutcome::Response(response, _) => std::mem::take(response.body_mut()),
+                RequestOutcome::Disconnected | RequestOutcome::Failed => Body::default(),
             };
             drain(body).await;
             if let Refusal::Busy(_, Some(pause)) = refusal {
@@ -329,7 +329,7 @@ impl Gate {
         permit: Arc<Permit>,
         asked: Instant,
         response: &mut Response<Body>,
-        by: Responder,
+        by: AnsweredBy,
     ) {
         let mut controller = self.server.controller.lock();
         let now = Instant::now();
@@ -355,7 +355,12 @@ impl Gate {
         }
     }
 
-    fn judge(&self, permit: &Permit, strikes: &mut RefusalCount, refusal: Refusal) -> AfterRefusal {
+    fn judge(
+        &self,
+        permit: &Permit,
+        strikes: &mut RefusalsPerRequest,
+        refusal: Refusal,
+    ) -> AfterRefusal {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let was_limited = controller.admission.has_limits(now);
         let verdict = controller.on_refused(now, &permit.slot.lock(), strikes, refusal);

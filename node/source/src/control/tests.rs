@@ -66,7 +66,7 @@ impl Model {
         }
     }
 
-    async fn respond(&self, call: Call) -> (Response<Body>, Responder) {
+    async fn respond(&self, call: Call) -> (Response<Body>, AnsweredBy) {
         let asked = Asked {
             caller: call.caller,
             open: self.open.load(Relaxed),
@@ -75,7 +75,7 @@ impl Model {
             is_broken: call.is_broken,
         };
         let body = Full::new(Bytes::from(vec![0; 100_000])).map_err(Into::into);
-        let (mut response, mut by) = (Response::new(body.boxed_unsync()), Responder::Origin);
+        let (mut response, mut by) = (Response::new(body.boxed_unsync()), AnsweredBy::Origin);
         if (self.refuses)(&asked) {
             self.refused.fetch_add(1, Relaxed);
             *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
@@ -85,7 +85,7 @@ impl Model {
             let open = self.open.fetch_add(1, Relaxed) + 1;
             self.most_open.fetch_max(open, Relaxed);
             if call.is_redirected {
-                by = Responder::RedirectTarget;
+                by = AnsweredBy::RedirectTarget;
             }
         }
         sleep(LATENCY).await;
@@ -97,7 +97,10 @@ impl Model {
         sleep(delay).await;
         let (secrets, began) = ([(String::new(), call.caller.to_owned())], Instant::now());
         let gate = Gate::new(Arc::clone(&self.server), &secrets, call.cap, call.urgency);
-        let sending = gate.send(|| self.respond(call), |it| Reply::Response(&mut it.0, it.1));
+        let sending = gate.send(
+            || self.respond(call),
+            |it| RequestOutcome::Response(&mut it.0, it.1),
+        );
         let (response, waited) = (sending.await, began.elapsed());
         let Some(_response) = response.filter(|it| it.0.status().is_success()) else {
             return (false, waited);

@@ -11,7 +11,7 @@ use hyper::header::HeaderMap;
 use super::{ParsedResponse, RequestContext};
 use crate::held::Held;
 use crate::request::PROBE_BYTES;
-use crate::request::hints::Location;
+use crate::request::hints::RedirectHint;
 use crate::request::send::{FinalResponse, RequestTarget};
 use crate::response::failure::of_status;
 
@@ -28,21 +28,21 @@ impl RequestContext<'_> {
         }
     }
 
-    fn location_in(&self, answer: &FinalResponse) -> Location {
+    fn location_in(&self, answer: &FinalResponse) -> RedirectHint {
         let from = answer.redirect.as_ref().unwrap_or(&self.start);
         let (url, headers) = (from.url.clone(), from.headers.clone());
         let mut chain = RedirectChain::new(RedirectPolicy::SOURCE, url, headers, self.has_secrets);
         if chain.follow(answer.response.status(), answer.response.headers()) != Ok(true) {
-            return Location::Useless;
+            return RedirectHint::Useless;
         }
-        Location::At(Box::new(RequestTarget {
+        RedirectHint::At(Box::new(RequestTarget {
             url: chain.url().clone(),
             headers: chain.headers(),
             has_left_origin: from.has_left_origin || chain.has_left_origin(),
         }))
     }
 
-    async fn ask_for_location(&self) -> Result<Location, SourceFailure> {
+    async fn ask_for_location(&self) -> Result<RedirectHint, SourceFailure> {
         let answer = self.ask(Method::HEAD, &HeaderMap::new()).await?;
         let (status, headers) = (answer.response.status(), answer.response.headers());
         if status.is_client_error() || status.is_server_error() {
@@ -75,11 +75,11 @@ impl RequestContext<'_> {
         for _ in 0..MAX_LOCATIONS {
             let (target, is_new) = {
                 let mut location = slot.lock().await;
-                let is_new = has_parts && matches!(*location, Location::Unknown);
+                let is_new = has_parts && matches!(*location, RedirectHint::Unknown);
                 if is_new {
                     *location = self.ask_for_location().await?;
                 }
-                let Location::At(target) = &*location else {
+                let RedirectHint::At(target) = &*location else {
                     break;
                 };
                 (RequestTarget::clone(target), is_new)
@@ -94,12 +94,12 @@ impl RequestContext<'_> {
                 !target.has_left_origin && answer.as_ref().is_ok_and(|it| it.redirect.is_some());
             if !has_content || is_back_to_source {
                 let mut location = slot.lock().await;
-                if matches!(&*location, Location::At(it) if it.url == target.url) {
+                if matches!(&*location, RedirectHint::At(it) if it.url == target.url) {
                     let is_useless = is_back_to_source || is_new && !is_passing;
                     *location = if is_useless {
-                        Location::Useless
+                        RedirectHint::Useless
                     } else {
-                        Location::Unknown
+                        RedirectHint::Unknown
                     };
                 }
             }

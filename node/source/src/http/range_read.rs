@@ -12,7 +12,7 @@ use tracing::debug;
 
 use super::{HttpRead, ParsedResponse, headers, range_header};
 use crate::held::Held;
-use crate::parts::Role;
+use crate::parts::RequestKind;
 use crate::redact::host_of;
 use crate::request::hints::ReadStrategy;
 use crate::request::send::RequestTarget;
@@ -31,7 +31,7 @@ const WARM_LATENCIES: u32 = 4;
 const MAX_WARM_WAIT: Duration = Duration::from_millis(500);
 
 /// A response with bytes of a known version.
-pub(super) struct FoundPart {
+pub(super) struct RangeResponse {
     pub(super) answer: ParsedResponse,
     window: BodyRange,
     /// The remembered redirect target that gave it, if any.
@@ -80,7 +80,7 @@ impl HttpRead<'_> {
         &self,
         meta: &Meta,
         range: Range<u64>,
-    ) -> Result<FoundPart, ReadError> {
+    ) -> Result<RangeResponse, ReadError> {
         if self.request.role.is_optional() {
             return Ok(Box::pin(self.find_extra_part(meta, range)).await?);
         }
@@ -105,7 +105,7 @@ impl HttpRead<'_> {
                     Ok(answer) => {
                         if let VersionMatch::Good(window) = answer.fit(meta, &range, is_conditional)
                         {
-                            return Ok(FoundPart {
+                            return Ok(RangeResponse {
                                 answer,
                                 window,
                                 redirect: Some(redirect),
@@ -128,7 +128,7 @@ impl HttpRead<'_> {
                     if !is_conditional && by_range {
                         hints.fall_back(key, ReadStrategy::Unconditional);
                     }
-                    return Ok(FoundPart {
+                    return Ok(RangeResponse {
                         answer,
                         window,
                         redirect: None,
@@ -181,14 +181,14 @@ impl HttpRead<'_> {
         &self,
         meta: &Meta,
         range: Range<u64>,
-    ) -> Result<FoundPart, SourceFailure> {
+    ) -> Result<RangeResponse, SourceFailure> {
         let (hints, key) = self.hints();
-        if self.request.role == Role::Extra && !hints.has_seen(key, meta.version) {
+        if self.request.role == RequestKind::Extra && !hints.has_seen(key, meta.version) {
             // One request renews the hint for all parts.
             return Err(final_("the redirect target is no longer known"));
         }
         let redirect = hints.redirect(key, meta.version);
-        let redirect = redirect.filter(|_| self.request.role == Role::Extra);
+        let redirect = redirect.filter(|_| self.request.role == RequestKind::Extra);
         let is_conditional = hints.strategy(key) != ReadStrategy::Unconditional;
         let mut asked = range_header(&range);
         if is_conditional {
@@ -196,7 +196,7 @@ impl HttpRead<'_> {
         }
         let answer = self.ask_for_part(redirect.as_ref(), &asked).await?;
         match answer.fit(meta, &range, is_conditional) {
-            VersionMatch::Good(window) if window.can_resume => Ok(FoundPart {
+            VersionMatch::Good(window) if window.can_resume => Ok(RangeResponse {
                 answer,
                 window,
                 redirect,
@@ -235,9 +235,9 @@ impl HttpRead<'_> {
         &self,
         meta: &Meta,
         offset: u64,
-        found: FoundPart,
+        found: RangeResponse,
     ) -> Result<u64, ReadError> {
-        let FoundPart {
+        let RangeResponse {
             answer,
             window,
             redirect,

@@ -10,7 +10,7 @@ use hyper::header::HeaderMap;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{ParsedResponse, RequestContext, range_header};
-use crate::control::{Reply, Responder, is_refusal};
+use crate::control::{AnsweredBy, RequestOutcome, is_refusal};
 use crate::held::Held;
 use crate::is_web;
 use crate::redact::host_of;
@@ -40,19 +40,21 @@ struct LastAttempt {
     took: Duration,
 }
 
-fn reply_of(sent: &mut LastAttempt) -> Reply<'_> {
+fn reply_of(sent: &mut LastAttempt) -> RequestOutcome<'_> {
     match &mut sent.outcome {
         Ok(last) => {
             let has_left = last.redirect.as_ref().is_some_and(|it| it.has_left_origin);
             let responder = if has_left || sent.began_elsewhere {
-                Responder::RedirectTarget
+                AnsweredBy::RedirectTarget
             } else {
-                Responder::Origin
+                AnsweredBy::Origin
             };
-            Reply::Response(&mut last.response, responder)
+            RequestOutcome::Response(&mut last.response, responder)
         }
-        Err(failure @ SourceFailure::Transient { .. }) if !failure.is_gap() => Reply::Disconnected,
-        Err(_) => Reply::Failed,
+        Err(failure @ SourceFailure::Transient { .. }) if !failure.is_gap() => {
+            RequestOutcome::Disconnected
+        }
+        Err(_) => RequestOutcome::Failed,
     }
 }
 

@@ -43,7 +43,7 @@ pub struct Grant {
 
 /// The files whose recent grant extends to the one that is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExtendedGrant<'a> {
+pub enum GrantScope<'a> {
     /// None: the hub is asked.
     Never,
     /// Those of the same revision, if the hub calls the repository ungated.
@@ -61,11 +61,11 @@ pub(super) struct GatedStatus {
 
 /// What hubs have lately answered, by repository and credential.
 #[derive(Debug)]
-pub(crate) struct Grants(Mutex<ExpiringMap<Key, Arc<Answers>>>);
+pub(crate) struct Grants(Mutex<ExpiringMap<Key, Arc<RepositoryGrants>>>);
 
 /// What a hub has answered to one credential about one repository.
 #[derive(Debug)]
-pub(super) struct Answers {
+pub(super) struct RepositoryGrants {
     /// It is locked while a grant is sought that may extend, so that other files wait for the outcome.
     turn: tokio::sync::Mutex<()>,
     /// By revision, because an owner adds a gate before the files that need it.
@@ -102,10 +102,10 @@ impl Default for Grants {
 }
 
 impl Grants {
-    pub(super) fn of(&self, request: &ReadRequest, place: &HubPath) -> Arc<Answers> {
+    pub(super) fn of(&self, request: &ReadRequest, place: &HubPath) -> Arc<RepositoryGrants> {
         let (all, key) = (self.0.lock(), key_of(request, place));
         let answers = all.get(&key).unwrap_or_else(|| {
-            Arc::new(Answers {
+            Arc::new(RepositoryGrants {
                 turn: tokio::sync::Mutex::default(),
                 gates: ExpiringMap::with_limit(AUTHORIZATION_TTL, MAX_SCOPES),
                 extending: ExpiringMap::with_limit(AUTHORIZATION_TTL, MAX_SCOPES),
@@ -130,7 +130,7 @@ impl Grants {
     }
 }
 
-impl Answers {
+impl RepositoryGrants {
     pub(super) fn has_refusal_since(&self, time: Instant) -> bool {
         self.refusals.lock().last.is_some_and(|it| it >= time)
     }
@@ -183,15 +183,15 @@ impl Answers {
         requester: &Requester<'_>,
         place: &HubPath,
         listed: Option<File>,
-        extension: ExtendedGrant<'_>,
+        extension: GrantScope<'_>,
         asking: impl Future<Output = Result<File, SourceFailure>>,
     ) -> Result<Grant, SourceFailure> {
-        let may_extend = extension != ExtendedGrant::Never && !self.may_be_refused(place);
+        let may_extend = extension != GrantScope::Never && !self.may_be_refused(place);
         let Some(mut file) = listed.filter(|_| may_extend) else {
             return self.ask(place, asking).await;
         };
         let turn = self.turn.lock().await;
-        let (folder, allowed) = if let ExtendedGrant::InFolder(folder) = extension {
+        let (folder, allowed) = if let GrantScope::InFolder(folder) = extension {
             (folder, Some(Instant::now()))
         } else {
             ("", self.ungated_at(requester, place).await)

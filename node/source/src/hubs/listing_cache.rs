@@ -22,10 +22,10 @@ const IDLE_TTL: Duration = Duration::from_mins(10);
 
 /// Keys are hashes, because a credential is secret and a path may be long.
 #[derive(Debug, Default)]
-pub(crate) struct Listings(Mutex<BTreeMap<[u8; 32], CachedListings>>);
+pub(crate) struct ListingCache(Mutex<BTreeMap<[u8; 32], CredentialListings>>);
 
 #[derive(Debug)]
-struct CachedListings {
+struct CredentialListings {
     /// By revision and path, with the time of the listing.
     files: BTreeMap<[u8; 32], (File, Instant)>,
     used_at: Instant,
@@ -43,7 +43,7 @@ pub(super) fn file_key(place: &HubPath) -> [u8; 32] {
     blake3::hash(format!("{:?}", (&place.revision, &place.path)).as_bytes()).into()
 }
 
-impl Listings {
+impl ListingCache {
     pub(super) fn keep_listing(
         &self,
         request: &ReadRequest,
@@ -53,7 +53,7 @@ impl Listings {
         let (mut all, key, now) = (self.0.lock(), key_of(request, folder), Instant::now());
         all.retain(|_, repository| now - repository.used_at < IDLE_TTL);
         let kept = make_room(&mut all, &key);
-        let repository = all.entry(key).or_insert_with(|| CachedListings {
+        let repository = all.entry(key).or_insert_with(|| CredentialListings {
             files: BTreeMap::new(),
             used_at: now,
         });
@@ -82,7 +82,7 @@ impl Listings {
 }
 
 /// Drops the least recently used other listings until a page of `key` fits. Returns the number of files that remain.
-fn make_room(all: &mut BTreeMap<[u8; 32], CachedListings>, key: &[u8; 32]) -> usize {
+fn make_room(all: &mut BTreeMap<[u8; 32], CredentialListings>, key: &[u8; 32]) -> usize {
     loop {
         let kept: usize = all.values().map(|repository| repository.files.len()).sum();
         let others = || all.iter().filter(|(other, _)| *other != key);
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn the_oldest_listing_makes_room() {
-        let listing = |number: u8| CachedListings {
+        let listing = |number: u8| CredentialListings {
             files: BTreeMap::new(),
             used_at: Instant::now() + Duration::from_hours(u64::from(u8::MAX - number)),
         };

@@ -29,9 +29,9 @@ type Folder = ([Key; 2], Arc<OnceCell<Files>>);
 
 /// The last folders that were listed for this, by credential and commit. They authorize nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Lookups(Mutex<VecDeque<Folder>>);
+pub(crate) struct RecentFolders(Mutex<VecDeque<Folder>>);
 
-impl Lookups {
+impl RecentFolders {
     /// Returns `None` if no listing names a digest for the file, because many mirrors have none. `place` names a commit.
     pub(super) async fn find(&self, requester: &Requester<'_>, place: &HubPath) -> Option<File> {
         let end = place.path.rfind('/').map_or(0, |at| at + 1);

@@ -28,11 +28,11 @@ pub use self::content_check::{
 };
 pub use self::file::{File, is_hash};
 pub(crate) use self::grants::Grants;
-pub use self::grants::{ExtendedGrant, Grant};
+pub use self::grants::{Grant, GrantScope};
 pub use self::hub::Hub;
 pub use self::hugging_face::is_plain_404;
-pub(crate) use self::listing_cache::Listings;
-pub(crate) use self::listing_lookup::Lookups;
+pub(crate) use self::listing_cache::ListingCache;
+pub(crate) use self::listing_lookup::RecentFolders;
 pub use self::path::{HubPath, path_with_escaped_revision};
 pub use self::web_urls::{ending_in_file, names_of_server, server_of, usual_host};
 use crate::backend::Backend;
@@ -40,32 +40,32 @@ use crate::listing::{Page, version_of_tag};
 use crate::request::auth::Auth;
 use crate::request::metadata_requests::Requester;
 use crate::response::failure::{SourceFuture, final_};
-use crate::sign::{self, HttpRules, Signer};
+use crate::sign::{self, HttpDialect, Signer};
 use crate::{ContentName, ReadRequest, Source};
 
 /// What a caller needs to know of a file.
 #[derive(Debug, Clone, Copy)]
-pub struct FileQuery {
+pub struct FileLookupOptions {
     /// How old the listing of a branch may be, if it is to name the digest.
     pub max_age: Duration,
     /// Whether the length and the kind of digest are worth further requests.
     pub wants_details: bool,
 }
 
-impl FileQuery {
+impl FileLookupOptions {
     /// A caller that takes nothing old is authorized for each file.
-    pub const fn extension(self) -> ExtendedGrant<'static> {
+    pub const fn extension(self) -> GrantScope<'static> {
         if self.max_age.is_zero() {
-            ExtendedGrant::Never
+            GrantScope::Never
         } else {
-            ExtendedGrant::IfUngated
+            GrantScope::IfUngated
         }
     }
 }
 
 /// How to read a file that the hub has just authorized.
 #[derive(Debug, Clone)]
-pub struct PinnedRequest {
+pub struct AuthorizedRead {
     /// The URL to read.
     pub url: Url,
     /// The content, if the hub names its SHA-256.
@@ -78,7 +78,7 @@ pub struct PinnedRequest {
     pub expected: Option<Expected>,
 }
 
-impl HttpRules for Hub {
+impl HttpDialect for Hub {
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(async move {
             if let (Self::ModelScope, Some(Auth::Bearer { token })) = (self, signer.auth) {
@@ -132,8 +132,8 @@ impl Source {
         &self,
         request: &ReadRequest,
         place: &HubPath,
-        question: FileQuery,
-        extension: ExtendedGrant<'_>,
+        question: FileLookupOptions,
+        extension: GrantScope<'_>,
     ) -> Result<Grant, SourceFailure> {
         let requester = &self.requester(request)?;
         if place.path.is_empty() || place.path.ends_with('/') {
@@ -165,7 +165,7 @@ impl Source {
         &self,
         request: &ReadRequest,
         place: &HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Result<File, SourceFailure> {
         let authorizing = self.authorize(request, place, question, question.extension());
         Ok(authorizing.await?.file)
@@ -293,10 +293,10 @@ impl HubPath {
     ///
     /// # Errors
     /// As [`Self::url`].
-    pub fn pin(&self, file: &File, cacert: Option<&[u8]>) -> Result<PinnedRequest, String> {
+    pub fn pin(&self, file: &File, cacert: Option<&[u8]>) -> Result<AuthorizedRead, String> {
         let place = self.at(&file.revision, &self.path);
         let Some(digest) = &file.digest else {
-            return Ok(PinnedRequest {
+            return Ok(AuthorizedRead {
                 url: place.url()?,
                 content: None,
                 version: None,
@@ -314,7 +314,7 @@ impl HubPath {
             let authority = format!("{}/{}{roots}", place.endpoint, place.name());
             ContentName { digest, authority }
         });
-        Ok(PinnedRequest {
+        Ok(AuthorizedRead {
             url: place.pinned(digest)?,
             version: content.is_none().then(|| version_of_tag(digest)),
             digest: sha256.filter(|_| content.is_none()),

@@ -37,9 +37,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::part::{BufferedEvent, Part, PartEvent};
-pub(crate) use self::request_kind::Role;
+pub(crate) use self::request_kind::RequestKind;
 use self::response_handling::PartEndpoint;
-use super::control::{Gate, ReadResources, ReadShare, Server};
+use super::control::{Gate, ReadResources, ReservationGuard, Server};
 use super::events::SourceEvent;
 use super::request::{MAX_SHARED_BYTES, PROBE_BYTES};
 use super::{ReadRequest, Source, SourceRead, is_web};
@@ -68,7 +68,7 @@ pub(crate) fn range_of(
     let range = request.within(meta.layout.range_of_run(run));
     // Each part from a parent would cost the source a request too, and a registry counts those.
     let is_from_parent = request.parents.is_some() && is_web(&request.what.url);
-    let is_fit = request.role == Role::Whole && meta.is_resumable() && !is_from_parent;
+    let is_fit = request.role == RequestKind::Whole && meta.is_resumable() && !is_from_parent;
     let length = range.end - range.start;
     let is_long = length > MAX_SHARED_BYTES || length > PROBE_BYTES && server.pays();
     (is_fit && is_long && source.http.takes_ranges(request)).then_some(range)
@@ -95,14 +95,14 @@ pub(crate) async fn read(
         memory_bytes: read_ahead_bytes(),
         connections: connections.min(MAX_CONNECTIONS),
     };
-    let share = ReadShare::take(gate, resources);
+    let share = ReservationGuard::take(gate, resources);
     let mut plan = ParallelRead::new(&ask, request, range, share);
     plan.continues_probe = source.http.has_open_response(request);
     plan.run(sink).await
 }
 
 /// Starts a request for a range.
-type RangeRequester<'a> = &'a (dyn Fn(Range<u64>, Role) -> SourceRead + Sync);
+type RangeRequester<'a> = &'a (dyn Fn(Range<u64>, RequestKind) -> SourceRead + Sync);
 
 /// A read in parts.
 struct ParallelRead<'a> {
@@ -112,7 +112,7 @@ struct ParallelRead<'a> {
     has_secrets: bool,
     /// Whether the probe's response reaches to the end, so that the first part needs no request.
     continues_probe: bool,
-    share: ReadShare,
+    share: ReservationGuard,
     range: Range<u64>,
     began: Instant,
     delivered: u64,
@@ -180,7 +180,7 @@ impl<'a> ParallelRead<'a> {
         ask: RangeRequester<'a>,
         request: &'a ReadRequest,
         range: Range<u64>,
-        share: ReadShare,
+        share: ReservationGuard,
     ) -> Self {
         let now = Instant::now();
         Self {

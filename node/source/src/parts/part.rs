@@ -9,7 +9,7 @@ use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 use url::Url;
 
-use super::request_kind::Role;
+use super::request_kind::RequestKind;
 use crate::SourceRead;
 use crate::events::{HeadAt, SourceEvent};
 use crate::response::failure::transient;
@@ -32,7 +32,7 @@ pub(super) enum PartEvent {
 pub(super) struct Request {
     /// `None` once the response has ended.
     pub(super) response: Option<SourceRead>,
-    pub(super) role: Role,
+    pub(super) role: RequestKind,
     pub(super) from: u64,
     pub(super) asked: Instant,
     /// The start of its silence. The time in which nobody reads it does not count.
@@ -42,7 +42,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(response: SourceRead, role: Role, from: u64) -> Self {
+    pub(super) fn new(response: SourceRead, role: RequestKind, from: u64) -> Self {
         let now = Instant::now();
         Self {
             response: Some(response),

@@ -2,7 +2,7 @@
 
 /// What a request is for, which decides how hard it tries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
+pub(crate) enum RequestKind {
     /// A caller's own read, which may be divided.
     Whole,
     /// The part that a read waits for. It falls back to simpler requests, and its failure is that of the read.
@@ -13,7 +13,7 @@ pub(crate) enum Role {
     Redirected,
 }
 
-impl Role {
+impl RequestKind {
     /// Whether the read can do without it.
     pub(crate) const fn is_optional(self) -> bool {
         matches!(self, Self::Extra | Self::Redirected)

@@ -8,7 +8,7 @@ use super::limits::{
     BYTES_PER_CUT, LONG_TIME, ReadLimits, SHORT_PART_BYTES, USUAL_PART_BYTES, bytes_in,
 };
 use super::part::{Part, Request};
-use super::request_kind::Role;
+use super::request_kind::RequestKind;
 use crate::control::TargetConcurrency;
 use crate::is_web;
 use crate::request::MAX_SHARED_BYTES;
@@ -114,7 +114,7 @@ impl ParallelRead<'_> {
             });
         }
         let is_long = !is_shared && (takes_all || shape.width == TargetConcurrency::One);
-        self.push(from..from + bytes, from, Role::Needed, is_long);
+        self.push(from..from + bytes, from, RequestKind::Needed, is_long);
     }
 
     /// Makes up to `free` requests beside the others.
@@ -127,7 +127,7 @@ impl ParallelRead<'_> {
             && !self.target.is_paused()
             && self.requests_for_rest < MAX_REQUESTS_FOR_REST;
         let role = self.extra_role();
-        let Some(role) = role.or_else(|| needs_rest.then_some(Role::Redirected)) else {
+        let Some(role) = role.or_else(|| needs_rest.then_some(RequestKind::Redirected)) else {
             return;
         };
         let (cut, bytes) = (self.cut_of(last, shape), shape.part_bytes);
@@ -152,7 +152,7 @@ impl ParallelRead<'_> {
         let is_far = cut.is_none() && last.is_long && from > last.received + near;
         if !(is_trial || shape.is_wide()) || is_far || cut.is_some() && count < half.min(all) {
             count = 0;
-        } else if role == Role::Redirected {
+        } else if role == RequestKind::Redirected {
             count = count.min(1);
         }
         if count == 0 && needs_rest {
@@ -216,7 +216,7 @@ impl ParallelRead<'_> {
             && is_worth_a_trial(shape, missing)
     }
 
-    fn push(&mut self, range: Range<u64>, held_to: u64, role: Role, is_long: bool) {
+    fn push(&mut self, range: Range<u64>, held_to: u64, role: RequestKind, is_long: bool) {
         let request = Request::new((self.ask)(range.clone(), role), role, range.start);
         let mut part = Part::new(range, held_to, request);
         part.is_long = is_long;

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::limits::bytes_in;
 use super::part::{HedgedRequest, Part, Request};
-use super::request_kind::Role;
+use super::request_kind::RequestKind;
 use super::{DRAIN_TIME, ParallelRead};
 use crate::redact::host_of;
 use crate::response::body::Sink;
@@ -49,13 +49,14 @@ impl PartEndpoint {
 
 impl ParallelRead<'_> {
     /// The role of a further request. It is `None` while one request finds the target for all.
-    pub(super) fn extra_role(&self) -> Option<Role> {
+    pub(super) fn extra_role(&self) -> Option<RequestKind> {
         if self.target.found.is_some() {
-            return Some(Role::Extra);
+            return Some(RequestKind::Extra);
         }
-        let finds =
-            |it: &Part| it.is_open() && !it.request.is_answered && it.request.role != Role::Extra;
-        (!self.parts.iter().any(finds)).then_some(Role::Redirected)
+        let finds = |it: &Part| {
+            it.is_open() && !it.request.is_answered && it.request.role != RequestKind::Extra
+        };
+        (!self.parts.iter().any(finds)).then_some(RequestKind::Redirected)
     }
 
     pub(super) fn open_parts(&self) -> usize {
@@ -63,14 +64,14 @@ impl ParallelRead<'_> {
     }
 
     /// Requests the rest of a broken part.
-    pub(super) fn repeat(&mut self, index: usize, role: Role) {
+    pub(super) fn repeat(&mut self, index: usize, role: RequestKind) {
         let part = &mut self.parts[index];
         part.request = Request::new((self.ask)(part.missing(), role), role, part.received);
         (part.is_repeated, part.judged) = (true, (Instant::now(), part.received));
     }
 
     pub(super) fn handle_answer(&mut self, index: usize) {
-        if self.parts[index].request.role == Role::Extra {
+        if self.parts[index].request.role == RequestKind::Extra {
             self.target.has_served_extra = true;
         } else {
             self.target.found.get_or_insert_with(Instant::now);
@@ -121,7 +122,7 @@ impl ParallelRead<'_> {
         let is_void = |part: &Part| {
             !part.is_open()
                 && part.received == part.range.start
-                && part.request.role != Role::Needed
+                && part.request.role != RequestKind::Needed
         };
         while self.parts.back().is_some_and(is_void) {
             self.parts.pop_back();
@@ -132,7 +133,7 @@ impl ParallelRead<'_> {
     fn note_end(&mut self, index: usize) {
         let (open, part) = (self.open_parts() + 1, &self.parts[index]);
         let request = &part.request;
-        if request.is_answered || request.role == Role::Needed {
+        if request.is_answered || request.role == RequestKind::Needed {
             // The server limits the length of its responses, so further parts would only leave gaps.
             self.target.is_narrow |= part.is_broken() && request.failure.is_none();
             return;
@@ -157,7 +158,7 @@ impl ParallelRead<'_> {
                 }
             }
             None => narrow(),
-            Some(_) if request.role == Role::Redirected => self.target.is_narrow = true,
+            Some(_) if request.role == RequestKind::Redirected => self.target.is_narrow = true,
             Some(_) => {
                 if let Some(found) = self.target.found.take_if(|at| *at <= request.asked) {
                     let is_new = request.asked - found < MIN_TARGET_LIFE;
@@ -186,7 +187,7 @@ impl ParallelRead<'_> {
         };
         let request = &mut part.request;
         // The server may have refused it because of the other parts. A long pause counts once it refuses a needed one.
-        let is_refused = !request.is_answered && request.role != Role::Needed;
+        let is_refused = !request.is_answered && request.role != RequestKind::Needed;
         let is_long_pause = request.failure.as_ref().and_then(Pause::of).is_some();
         if let Some(failure) = request.failure.take_if(|_| is_long_pause && !is_refused) {
             return Err(failure);
@@ -205,11 +206,11 @@ impl ParallelRead<'_> {
         if has_progressed && is_only {
             return failure.map_or(Ok(false), Err);
         }
-        if !has_progressed && part.request.role == Role::Needed {
+        if !has_progressed && part.request.role == RequestKind::Needed {
             let short = || transient("the source sends less than it was asked for");
             return Err(failure.unwrap_or_else(short));
         }
-        self.repeat(0, Role::Needed);
+        self.repeat(0, RequestKind::Needed);
         Ok(true)
     }
 
@@ -257,7 +258,7 @@ impl ParallelRead<'_> {
                     self.handle_end(index);
                 } else if (answers_others || crawls) && !part.was_hedged {
                     part.hedge = Some(HedgedRequest {
-                        response: (self.ask)(part.missing(), Role::Extra),
+                        response: (self.ask)(part.missing(), RequestKind::Extra),
                         from: part.received,
                         head: None,
                         needless_at: part.received + if is_silent { 0 } else { least },

@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use tokio::time::{sleep_until, timeout};
 
 use super::*;
-use crate::control::{Reply, Responder, ResponseMeter, ServerControllers, Urgency};
+use crate::control::{AnsweredBy, RequestOutcome, ResponseMeter, ServerControllers, Urgency};
 use crate::http::NO_PLACE;
 use crate::response::failure::of_status;
 use crate::{ContentName, HeadAt, Patience, SourceRequest};
@@ -37,7 +37,7 @@ static CONTENT: LazyLock<Bytes> =
 
 /// What the server knows when it judges a request.
 struct Asked {
-    role: Role,
+    role: RequestKind,
     number: u64,
     open: u64,
     seconds: u64,
@@ -155,8 +155,8 @@ impl Scene {
             let (asked, open) = ask();
             (self.head(asked).await, open)
         };
-        let reply: fn(&mut ((_, _), _)) -> Reply<'_> =
-            |it| Reply::Response(&mut it.0.0, Responder::Origin);
+        let reply: fn(&mut ((_, _), _)) -> RequestOutcome<'_> =
+            |it| RequestOutcome::Response(&mut it.0.0, AnsweredBy::Origin);
         let Some(((response, fault), mut open)) = gate.send(attempt, reply).await else {
             return sink.emit(SourceEvent::End(Err(NO_PLACE))).await;
         };
@@ -228,11 +228,11 @@ impl Scene {
             server.note_store();
         }
         let gate = |urgency| Gate::new(Arc::clone(&server), &[], usize::MAX, urgency);
-        let ask = |range: Range<u64>, role: Role| {
+        let ask = |range: Range<u64>, role: RequestKind| {
             let counts = Arc::clone(counts);
             let arrive = move || {
                 let seconds = began.elapsed().as_secs();
-                if role != Role::Extra {
+                if role != RequestKind::Extra {
                     counts.redirects.fetch_add(1, Relaxed);
                     counts.redirected_at.store(seconds, Relaxed);
                 }
@@ -266,7 +266,7 @@ impl Scene {
             &ask,
             &request,
             0..self.bytes,
-            ReadShare::take(gate(Urgency::Optional), resources),
+            ReservationGuard::take(gate(Urgency::Optional), resources),
         );
         let (sender, mut events) = mpsc::channel(1);
         let receiving = async {
@@ -441,7 +441,7 @@ async fn an_open_response_outlasts_any_refusal() {
         |it| (it.number >= 2).then_some(Fault::Fails(REFUSED)),
         |it| (it.seconds >= 3).then_some(Fault::Fails(REFUSED)),
         |it| (it.number >= 12).then_some(Fault::Fails(REFUSED)),
-        |it| (it.role == Role::Extra).then_some(Fault::Fails(REFUSED)),
+        |it| (it.role == RequestKind::Extra).then_some(Fault::Fails(REFUSED)),
         |it| (it.open >= 1).then_some(Fault::Fails(REFUSED)),
         |it| (it.number >= 2).then_some(Fault::NoHead),
     ];

@@ -78,7 +78,7 @@ impl Key {
 
 /// Where a hub keeps a large file.
 #[derive(Debug, Default)]
-pub(crate) enum Location {
+pub(crate) enum RedirectHint {
     #[default]
     Unknown,
     /// The redirect of a HEAD.
@@ -106,7 +106,7 @@ struct ResourceHint {
     /// Whether a plain GET failed.
     has_failed: bool,
     /// It is locked while the hub is asked, so that parts which are read at once share the answer.
-    location: Arc<tokio::sync::Mutex<Location>>,
+    location: Arc<tokio::sync::Mutex<RedirectHint>>,
 }
 
 impl Hints {
@@ -201,7 +201,7 @@ impl Hints {
     }
 
     /// Returns the place for the location of a hub's file.
-    pub(crate) fn location(&self, key: Key) -> Arc<tokio::sync::Mutex<Location>> {
+    pub(crate) fn location(&self, key: Key) -> Arc<tokio::sync::Mutex<RedirectHint>> {
         self.change(key, |known| Arc::clone(&known.location))
     }
 

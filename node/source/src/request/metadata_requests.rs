@@ -14,7 +14,7 @@ use url::Url;
 use crate::ReadRequest;
 use crate::backend::Backend;
 use crate::http::{Endpoint, HttpReader};
-use crate::hubs::{Grants, Listings, Lookups};
+use crate::hubs::{Grants, ListingCache, RecentFolders};
 use crate::redact::host_of;
 use crate::request::send::FinalResponse;
 use crate::response::failure::{final_, of_error, of_status, transient};
@@ -41,9 +41,9 @@ pub(crate) struct Document {
 #[derive(Clone, Copy)]
 pub(crate) struct Requester<'a> {
     pub(crate) http: &'a HttpReader,
-    pub(crate) listings: &'a Listings,
+    pub(crate) listings: &'a ListingCache,
     pub(crate) grants: &'a Grants,
-    pub(crate) lookups: &'a Lookups,
+    pub(crate) lookups: &'a RecentFolders,
     pub(crate) request: &'a ReadRequest,
     pub(crate) backend: &'static dyn Backend,
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{OutageTimeout, RedirectChain, RedirectPolicy, drain};
+use dfnode_http::{FallbackTimeout, RedirectChain, RedirectPolicy, drain};
 use dfnode_tracker::SourceFailure;
 use http_body_util::{BodyExt as _, Full};
 use hyper::Method;
@@ -81,7 +81,7 @@ pub(crate) async fn send(
         let mut response = select! {
             biased;
             sent = client.send(method.clone(), chain.url(), &headers, signer) => sent?,
-            _ = client.outage_reason(chain.url(), OutageTimeout::PATIENT), if may_serve_stale => {
+            _ = client.outage_reason(chain.url(), FallbackTimeout::PATIENT), if may_serve_stale => {
                 return Err(transient(format!("{host} does not answer")));
             }
             () = sleep(patience.answer) => {

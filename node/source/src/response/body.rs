@@ -1,7 +1,7 @@
 //! Streams a response body to the receiver and detects stalls.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use dfnode_base::limits::Meter;
+use dfnode_base::limits::TransferLimiter;
 use dfnode_tracker::SourceFailure;
 use hyper::body::Body as _;
 use hyper::header::TRANSFER_ENCODING;
@@ -92,7 +92,7 @@ pub(crate) struct Sink {
     /// Without this, a stall ends the read.
     pub(crate) stalls: Option<StallReporter>,
     pub(crate) redirects: Redirects,
-    pub(crate) limits: Vec<Meter>,
+    pub(crate) limits: Vec<TransferLimiter>,
     pub(crate) patience: Patience,
     pub(crate) flow: Option<ResponseMeter>,
 }
@@ -111,7 +111,7 @@ impl Sink {
     /// Whether the source has yet to send a byte, as far as that can be told beside a rate limit.
     pub(crate) fn has_no_bytes(&self) -> bool {
         self.flow.as_ref().is_some_and(|it| !it.has_begun())
-            && !self.limits.iter().any(Meter::is_exhausted)
+            && !self.limits.iter().any(TransferLimiter::is_exhausted)
     }
 
     /// Delivers the `window` of a body and returns the number of bytes delivered.
@@ -177,7 +177,7 @@ impl Sink {
     /// Sends bytes to the receiver, within the rate limits.
     pub(crate) async fn deliver(&self, mut bytes: Bytes) -> Result<(), ReadError> {
         while !bytes.is_empty() {
-            let turns = self.limits.iter().map(Meter::turn_bytes);
+            let turns = self.limits.iter().map(TransferLimiter::turn_bytes);
             let slice = usize::try_from(turns.fold(u64::MAX, u64::min)).unwrap_or(usize::MAX);
             let slice = bytes.split_to(slice.min(bytes.len()));
             for limit in &self.limits {

@@ -27,7 +27,7 @@ use crate::response::failure::{SourceFuture, final_};
 static CONTEXT: LazyLock<Context> = LazyLock::new(|| Context::new().with_crypto(RingCrypto));
 
 /// How the requests and responses of a kind of source differ from plain HTTP.
-pub(crate) trait HttpRules: Sync {
+pub(crate) trait HttpDialect: Sync {
     /// Signs a request that is otherwise complete. It is called for each request and hop, until one leaves the origin.
     fn sign<'a>(&'a self, signer: Signer<'a>, request: &'a mut Parts) -> SourceFuture<'a, ()> {
         Box::pin(ready(plainly(signer.auth, request)))
@@ -52,7 +52,7 @@ pub(crate) trait HttpRules: Sync {
 /// What signs the requests of one caller.
 #[derive(Clone, Copy)]
 pub(crate) struct Signer<'a> {
-    pub(crate) backend: &'static dyn HttpRules,
+    pub(crate) backend: &'static dyn HttpDialect,
     pub(crate) auth: Option<&'a Auth>,
     /// The URL that the caller asks for.
     pub(crate) url: &'a Url,

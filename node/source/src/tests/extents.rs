@@ -62,7 +62,7 @@ async fn a_probe_continues_the_callers_response() {
             .status(206)
             .header("etag", etag)
             .header("content-range", format!("bytes 0-999/{length}"));
-        let first = FirstResponse::default();
+        let first = CallerSuppliedResponse::default();
         first.put(response.body(body.boxed_unsync()).unwrap());
         let read = ReadRequest::from(request(server.url("/"), Extent::Probe));
         let outcome = collect(source().fetch(read.with_first_response(Some(first)))).await;

@@ -1,4 +1,4 @@
-//! Reads an extent of a [`Ranged`] file, chunk by chunk.
+//! Reads an extent of a [`RangeReadable`] file, chunk by chunk.
 //!
 //! A chunk cannot be cancelled. While other hosts want the file, one of them may take over the end of the extent, so
 //! chunks stay within the tracker's read-ahead limit.
@@ -9,7 +9,7 @@ use std::time::Duration;
 use dfnode_tracker::{Extent, Freshness, SourceFailure, SourceHead, Validators};
 use tokio::time::{Instant, sleep};
 
-use super::{FileStat, Ranged};
+use super::{FileStat, RangeReadable};
 use crate::ReadRequest;
 use crate::events::{Confirmed, HeadAt, SourceEvent};
 use crate::response::body::{ReadError, Sink};
@@ -24,7 +24,7 @@ const IDLE_TICK: Duration = Duration::from_millis(2);
 
 /// Sends the head and then the requested bytes to `sink`. Returns the number of bytes.
 pub(crate) async fn read(
-    file: &dyn Ranged,
+    file: &dyn RangeReadable,
     request: &ReadRequest,
     sink: &Sink,
 ) -> Result<u64, ReadError> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use dfnode_api::get::{CacheFile, GetEvent, Started, WaitReasonCell};
-use dfnode_base::descriptor::Descriptor;
+use dfnode_base::descriptor::UntrustedFd;
 use tokio::time::timeout;
 
 use super::{Client, ClientError, RESPONSE_TIMEOUT, RemoteError, read_reply, unexpected};
@@ -33,7 +33,7 @@ pub struct RemoteDownload {
     from_parent: Option<u64>,
     confirmed_seconds_ago: Option<u64>,
     /// The request's file or socket, which the node asks for.
-    descriptor: Option<Arc<Descriptor>>,
+    descriptor: Option<Arc<UntrustedFd>>,
 }
 
 impl RemoteDownload {
@@ -55,7 +55,7 @@ impl RemoteDownload {
         }
     }
 
-    pub(super) fn with_descriptor(self, descriptor: Option<Arc<Descriptor>>) -> Self {
+    pub(super) fn with_descriptor(self, descriptor: Option<Arc<UntrustedFd>>) -> Self {
         Self { descriptor, ..self }
     }
 

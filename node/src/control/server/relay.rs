@@ -3,8 +3,8 @@
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use dfnode_api::get::{Download, GetEvent, OutputSlot};
-use dfnode_base::descriptor::Descriptor;
+use dfnode_api::get::{Download, GetEvent, SharedOutputState};
+use dfnode_base::descriptor::UntrustedFd;
 use dfnode_tracker::MAX_SMALL_FILE_BYTES;
 use tokio::time::{sleep, timeout};
 
@@ -71,7 +71,7 @@ impl Connection {
     }
 
     /// Asks the caller for the file or socket that its request names.
-    pub(super) async fn receive_descriptor(&mut self) -> Result<Option<Descriptor>, Disconnected> {
+    pub(super) async fn receive_descriptor(&mut self) -> Result<Option<UntrustedFd>, Disconnected> {
         for _ in 0..MAX_DESCRIPTOR_REQUESTS {
             self.channel.expects_file = true;
             self.reply(&Reply::WantsDescriptor).await?;
@@ -87,7 +87,7 @@ impl Connection {
     }
 
     /// Waits for the finished output, if the node has written a part of it.
-    async fn keep_output(&mut self, output: &OutputSlot) -> Result<(), Disconnected> {
+    async fn keep_output(&mut self, output: &SharedOutputState) -> Result<(), Disconnected> {
         if !output.awaits_output() {
             return Ok(());
         }

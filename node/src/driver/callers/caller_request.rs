@@ -7,7 +7,7 @@ use dfnode_base::ambient::Clock;
 use dfnode_tracker::TaskId;
 
 use super::stream::Recipient;
-use crate::driver::context::DriverContext;
+use crate::driver::context::SharedHandles;
 
 /// A request with its caller and the channel for its events.
 #[derive(Clone)]
@@ -23,7 +23,7 @@ impl DownloadJob {
     /// The caller, for a stream that begins now.
     pub(super) fn recipient<'a>(
         &'a self,
-        context: &'a DriverContext,
+        context: &'a SharedHandles,
         task: TaskId,
     ) -> Recipient<'a> {
         Recipient {

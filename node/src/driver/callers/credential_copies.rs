@@ -14,14 +14,14 @@ use dfnode_tracker::{TaskId, VersionId};
 const MAX_ENTRIES: usize = 4096;
 
 /// The versions that callers have got. A file is named by its task without a credential.
-pub(super) struct Copies {
+pub(super) struct VersionsByCredential {
     /// The last version of each task.
     given: ExpiringMap<TaskId, VersionId>,
     /// The version of each file that was last new to one of its tasks, and when.
     newest: ExpiringMap<TaskId, (VersionId, Now)>,
 }
 
-impl Copies {
+impl VersionsByCredential {
     pub(super) const fn new() -> Self {
         Self {
             given: ExpiringMap::with_limit(Duration::MAX, MAX_ENTRIES),
@@ -53,7 +53,7 @@ mod tests {
     fn only_a_new_version_outdates_the_other_copies() {
         let [file, own] = [1, 2].map(|it| TaskId::from_bytes([it; 32]));
         let [old, new] = [1, 2].map(|it| VersionId::from_bytes([it; 32]));
-        let (copies, at) = (Copies::new(), Now::from_micros);
+        let (copies, at) = (VersionsByCredential::new(), Now::from_micros);
         copies.note(at(1), file, file, old);
         assert_eq!(copies.last_other_than(file, new), None);
         for time in [2, 3] {

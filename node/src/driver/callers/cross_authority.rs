@@ -11,7 +11,7 @@ use dfnode_source::Redacted;
 use dfnode_tracker::{TaskId, WaitReason};
 use tracing::info;
 
-use super::slow_authority_check::{DownloadProgress, GuestMonitor};
+use super::slow_authority_check::{AuthorityPaceMonitor, DownloadProgress};
 use super::{Callers, WaitingCaller};
 use crate::driver::context::StateMachines;
 use crate::driver::reads::SourceReads;
@@ -30,9 +30,14 @@ pub(super) fn first_task(tasks: &Tasks, request: &GetRequest, usual: TaskId) -> 
 }
 
 /// The patience of a caller that joins `task`, if other authorities may supply that.
-pub(super) fn patience_of(now: Now, request: &GetRequest, task: TaskId) -> Option<GuestMonitor> {
+pub(super) fn patience_of(
+    now: Now,
+    request: &GetRequest,
+    task: TaskId,
+) -> Option<AuthorityPaceMonitor> {
     let is_host_local = has_host_marker(&request.content.as_ref()?.authority);
-    is_in_common_task(request, task).then(|| GuestMonitor::new(now, is_host_local, request.timeout))
+    is_in_common_task(request, task)
+        .then(|| AuthorityPaceMonitor::new(now, is_host_local, request.timeout))
 }
 
 impl WaitingCaller {

@@ -15,7 +15,7 @@ use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, TaskId};
 use tokio::time::{Instant, sleep};
 
 use super::caller_request::DownloadJob;
-use super::report::{Context, Report};
+use super::report::{BackgroundEvent, Context};
 use super::stream::{ByteOrigin, Recipient, Stream, credit_reused};
 
 /// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
@@ -79,7 +79,7 @@ impl From<GetError> for StopReason {
 }
 
 /// A download under way.
-struct Direct<'a> {
+struct DirectDownload<'a> {
     to: Recipient<'a>,
     limits: Vec<Limiter>,
     /// Present once the version is known.
@@ -116,7 +116,7 @@ async fn serve(
         tracing::info!(%url, why, task = %task.short(), "the file is not shared with other hosts");
         context.stats.unshared.add(1);
     }
-    let mut direct = Direct {
+    let mut direct = DirectDownload {
         to,
         limits: limits_of(to),
         stream: None,
@@ -149,7 +149,7 @@ async fn serve(
                     context.answers.note_content(&context.store, request, given);
                 }
                 context
-                    .request(|noted| Report::Bypassed(task, version, named, noted))
+                    .request(|noted| BackgroundEvent::Bypassed(task, version, named, noted))
                     .await;
             }
             return Ok(summary);
@@ -169,7 +169,7 @@ const fn is_outage(step: Result<&ReadStep, &SourceFailure>) -> bool {
     )
 }
 
-impl Direct<'_> {
+impl DirectDownload<'_> {
     /// Reads the caller's range. Falls back to a plain GET if the source's responses are inconsistent.
     async fn read_all(&mut self) -> Result<(), StopReason> {
         let mut restarts = 0;

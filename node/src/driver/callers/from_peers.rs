@@ -26,7 +26,7 @@ use dfnode_http::Incident;
 use dfnode_source::{ReadStep, Redacted, ResumableRead};
 use dfnode_store::{CacheRetries, ReadError, SpaceWatch};
 use dfnode_tracker::source_retries::MAX_FAILURES;
-use dfnode_tracker::{Availability, BlockIndex, Extent, Meta, SourceFailure};
+use dfnode_tracker::{BlockIndex, Extent, Meta, PeerAvailability, SourceFailure};
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, unfold};
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ use tracing::info;
 
 use super::direct::{MAX_GIVEN_PART, RETRIES, limits_of};
 use super::peer_pace::{PeerPace, SourceReadReason, StreamState};
-use super::report::{Context, Report};
+use super::report::{BackgroundEvent, Context};
 use super::sink::{Sink, internal};
 use super::stream::{ByteOrigin, Recipient, Stream};
 use crate::driver::memory_windows::Cursor;
@@ -89,7 +89,7 @@ pub(super) struct EarlierProgress {
 }
 
 /// Finds the bytes of one stream.
-pub(super) struct ByteSupplier<'a> {
+pub(super) struct StreamFetcher<'a> {
     context: &'a Context,
     to: Recipient<'a>,
     meta: &'a Meta,
@@ -107,7 +107,7 @@ pub(super) struct ByteSupplier<'a> {
     is_counted: bool,
 }
 
-impl<'a> ByteSupplier<'a> {
+impl<'a> StreamFetcher<'a> {
     pub(super) fn new(
         context: &'a Context,
         to: Recipient<'a>,
@@ -188,7 +188,7 @@ impl<'a> ByteSupplier<'a> {
         loop {
             let is_near = matches!(
                 self.cursor.availability(),
-                Availability::Near | Availability::Certain
+                PeerAvailability::Near | PeerAvailability::Certain
             );
             self.source.take_if(|read| {
                 read.reason == SourceReadReason::Absent && is_near
@@ -202,7 +202,9 @@ impl<'a> ByteSupplier<'a> {
                 Err(ReadError::Absent) => {}
                 Err(ReadError::Damaged(block)) => {
                     let task = self.to.task;
-                    self.context.report(Report::Damaged { task, block }).await;
+                    self.context
+                        .report(BackgroundEvent::Damaged { task, block })
+                        .await;
                 }
                 Err(ReadError::Io(error)) => return Err(internal(&error).into()),
             }
@@ -245,7 +247,7 @@ impl<'a> ByteSupplier<'a> {
                 .start
                 .saturating_sub(self.context.store.readable_bytes(task));
             if to_repeat <= left / MAX_GIVEN_PART {
-                self.context.report(Report::HasRoom(task)).await;
+                self.context.report(BackgroundEvent::HasRoom(task)).await;
             }
         }
     }
@@ -276,7 +278,7 @@ impl<'a> ByteSupplier<'a> {
         }
         let availability = self.cursor.availability();
         if let Some(failure) = &self.source_failure {
-            if availability != Availability::Absent && !self.pace.is_stranded() {
+            if availability != PeerAvailability::Absent && !self.pace.is_stranded() {
                 return Ok(());
             }
             if matches!(
@@ -306,7 +308,7 @@ impl<'a> ByteSupplier<'a> {
             let task = self.to.task;
             let asking = self
                 .context
-                .request(|reply| Report::Detour(task, back_to_source, reply));
+                .request(|reply| BackgroundEvent::Detour(task, back_to_source, reply));
             if asking.await != Some(true) {
                 self.pace.note_refusal();
                 return Ok(());

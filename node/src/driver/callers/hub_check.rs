@@ -24,7 +24,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::optional_waits::{at, changed};
-use super::report::{Context, Report};
+use super::report::{BackgroundEvent, Context};
 use crate::driver::tasks::ReadableVersion;
 
 /// After this long, a caller of the whole file gets bytes as they come, and only its success waits for the check.
@@ -138,7 +138,9 @@ async fn check(context: Context, task: TaskId, request: Arc<Fetch>, meta: Meta) 
             Err(ReadError::Io(error)) => return failed(&error),
             Err(lost) => {
                 if matches!(lost, ReadError::Damaged(_)) {
-                    context.report(Report::Damaged { task, block }).await;
+                    context
+                        .report(BackgroundEvent::Damaged { task, block })
+                        .await;
                 }
                 tokio::time::sleep(PAUSE).await;
                 return Verdict::Withheld;

@@ -42,24 +42,24 @@ use tokio::time::Instant;
 
 use self::bypassed_versions::BypassedVersions;
 pub(crate) use self::caller_request::DownloadJob;
-use self::credential_copies::Copies;
+use self::credential_copies::VersionsByCredential;
+pub(super) use self::report::BackgroundEvent;
 use self::report::Context;
-pub(super) use self::report::Report;
 pub(crate) use self::route::has_host;
 use self::session::AdmittedVersion;
-use self::slow_authority_check::GuestMonitor;
+use self::slow_authority_check::AuthorityPaceMonitor;
 use self::wait_reason::StallTimer;
 use super::context::StateMachines;
 use super::reads::SourceReads;
 use super::tasks::Tasks;
-use crate::replica::Replica;
+use crate::replica::ReplicaRequest;
 
 /// All local callers.
 pub(super) struct Callers {
     context: Context,
     /// The callers that are in a task.
     waiting: BTreeMap<CallerId, WaitingCaller>,
-    replicas: BTreeMap<CallerId, Replica>,
+    replicas: BTreeMap<CallerId, ReplicaRequest>,
     claims: OpenClaims,
     /// The tasks that have callers.
     active: BTreeMap<TaskId, StallTimer>,
@@ -68,7 +68,7 @@ pub(super) struct Callers {
     /// The number of downloads, including the direct ones and those that wait for free space.
     running: usize,
     bypassed: BypassedVersions,
-    copies: Copies,
+    copies: VersionsByCredential,
     last_number: u64,
     wait_reasons_published: Now,
 }
@@ -92,7 +92,7 @@ struct WaitingCaller {
     decision: watch::Sender<Decision>,
     wait_reason: WaitReasonCell,
     /// Present while the caller is in the common task of a digest.
-    patience: Option<GuestMonitor>,
+    patience: Option<AuthorityPaceMonitor>,
 }
 
 impl Callers {
@@ -104,12 +104,12 @@ impl Callers {
         context.spawn(async move {
             loop {
                 let (task, block) = reports.store.next_lost().await;
-                reports.report(Report::Lost { task, block }).await;
+                reports.report(BackgroundEvent::Lost { task, block }).await;
             }
         });
         Self {
             bypassed: BypassedVersions::load(&context.data, context.store.clock()),
-            copies: Copies::new(),
+            copies: VersionsByCredential::new(),
             context,
             waiting: BTreeMap::new(),
             replicas: BTreeMap::new(),
@@ -165,7 +165,7 @@ impl Callers {
         answer: (TaskId, Option<u64>),
     ) {
         if let Some(ended) = self.claims.answer(now, tracker, answer) {
-            let report = self.context.report(Report::ClaimEnded(answer.0));
+            let report = self.context.report(BackgroundEvent::ClaimEnded(answer.0));
             self.context.spawn(async move {
                 ended.cancelled().await;
                 report.await;
@@ -181,26 +181,26 @@ impl Callers {
         tasks: &mut Tasks,
         reads: &mut SourceReads,
         is_alone: bool,
-        report: Report,
+        report: BackgroundEvent,
     ) {
         // A reply is lost only when the node stops.
         match report {
-            Report::Route { job, moved, stage } => {
+            BackgroundEvent::Route { job, moved, stage } => {
                 drop(stage.send(self.route(now, machines, tasks, job, moved)));
             }
-            Report::IsAlone(reply) => drop(reply.send(is_alone)),
-            Report::Detour(task, back_to_source, reply) => {
+            BackgroundEvent::IsAlone(reply) => drop(reply.send(is_alone)),
+            BackgroundEvent::Detour(task, back_to_source, reply) => {
                 let _ = reply.send(machines.tracker.allow_back_to_source(
                     now,
                     Some(task),
                     back_to_source,
                 ));
             }
-            Report::HasRoom(task) => tasks.ensure_file(now, machines, task),
-            Report::Compared(caller, newer) => {
+            BackgroundEvent::HasRoom(task) => tasks.ensure_file(now, machines, task),
+            BackgroundEvent::Compared(caller, newer) => {
                 self.end_comparison(now, machines, tasks, caller, newer);
             }
-            Report::Left(caller) => {
+            BackgroundEvent::Left(caller) => {
                 self.waiting.remove(&caller);
                 self.replicas.remove(&caller);
                 if self.callers_of(caller.task).next().is_none() {
@@ -210,22 +210,22 @@ impl Callers {
                 machines.access.leave(caller);
                 tasks.leave(now, machines, caller);
             }
-            Report::Bypassed(task, version, named, noted) => {
+            BackgroundEvent::Bypassed(task, version, named, noted) => {
                 self.bypassed.add(task, version, named);
                 let _ = noted.send(());
             }
-            Report::WrongCopy(task, removed) => {
+            BackgroundEvent::WrongCopy(task, removed) => {
                 tasks.remove(now, machines, task);
                 let _ = removed.send(());
             }
-            Report::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
-            Report::Ended => self.running -= 1,
+            BackgroundEvent::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
+            BackgroundEvent::Ended => self.running -= 1,
             // A shared file has replaced the damaged copy since.
-            Report::Lost { task, .. } if self.context.store.has_all(task) => {}
-            Report::Lost { task, block } => {
+            BackgroundEvent::Lost { task, .. } if self.context.store.has_all(task) => {}
+            BackgroundEvent::Lost { task, block } => {
                 tasks.handle_lost(now, &mut machines.tracker, task, block);
             }
-            Report::Damaged { task, block } => {
+            BackgroundEvent::Damaged { task, block } => {
                 tasks.handle_damaged(now, &mut machines.tracker, task, block);
             }
         }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use dfnode_tracker::{Availability, BackToSource};
+use dfnode_tracker::{BackToSourceReason, PeerAvailability};
 
 /// How long a stream waits for a block that no neighbour has, and over how long it measures its peers.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ pub(super) enum SourceReadReason {
 /// What a stream sees while it lacks its next block.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StreamState {
-    pub(super) availability: Availability,
+    pub(super) availability: PeerAvailability,
     /// All bytes that this host has got from peers. Its streams share the link, so only their sum shows the speed.
     pub(super) host_bytes: u64,
     pub(super) left_bytes: u64,
@@ -83,16 +83,18 @@ impl PeerPace {
     pub(super) fn propose(&mut self, sight: StreamState) -> Option<SourceReadReason> {
         let before = *self.host_bytes.get_or_insert(sight.host_bytes);
         match sight.availability {
-            Availability::Certain => return None,
-            Availability::Absent => return Some(SourceReadReason::Absent),
-            Availability::Near | Availability::Unknown if !self.pause.is_zero() => return None,
-            Availability::Unknown if self.stalled >= PATIENCE => {
+            PeerAvailability::Certain => return None,
+            PeerAvailability::Absent => return Some(SourceReadReason::Absent),
+            PeerAvailability::Near | PeerAvailability::Unknown if !self.pause.is_zero() => {
+                return None;
+            }
+            PeerAvailability::Unknown if self.stalled >= PATIENCE => {
                 return Some(SourceReadReason::Absent);
             }
-            Availability::Near if self.stalled >= LONG_PATIENCE && sight.limit >= FAST_RATE => {
+            PeerAvailability::Near if self.stalled >= LONG_PATIENCE && sight.limit >= FAST_RATE => {
                 return Some(SourceReadReason::Slow);
             }
-            Availability::Near | Availability::Unknown => {}
+            PeerAvailability::Near | PeerAvailability::Unknown => {}
         }
         if self.waited < PATIENCE {
             return None;
@@ -115,18 +117,18 @@ impl PeerPace {
     pub(super) fn back_to_source(
         &self,
         reason: SourceReadReason,
-        availability: Availability,
-    ) -> Option<BackToSource> {
+        availability: PeerAvailability,
+    ) -> Option<BackToSourceReason> {
         let patience = match reason {
             SourceReadReason::Trial { peer_rate, .. } => {
-                return Some(BackToSource::Trial { rate: peer_rate });
+                return Some(BackToSourceReason::Trial { rate: peer_rate });
             }
-            SourceReadReason::Absent if availability == Availability::Absent => return None,
+            SourceReadReason::Absent if availability == PeerAvailability::Absent => return None,
             SourceReadReason::Absent => PATIENCE,
             SourceReadReason::Slow => LONG_PATIENCE,
         };
         let waited = self.stalled;
-        Some(BackToSource::Stall { waited, patience })
+        Some(BackToSourceReason::Stall { waited, patience })
     }
 
     /// Why the source should be read further, after a trial whose body `took` so long.
@@ -165,7 +167,7 @@ mod tests {
         let mut trials = 0;
         for second in 0..60 {
             let mut reason = pace.propose(StreamState {
-                availability: Availability::Near,
+                availability: PeerAvailability::Near,
                 host_bytes: second * peers,
                 left_bytes: 400 * MB,
                 block_bytes: MB / 4,
@@ -200,10 +202,10 @@ mod tests {
         let mut pace = PeerPace::default();
         pace.note_wait(PATIENCE);
         pace.note_refusal();
-        assert_eq!(asks(&mut pace, Availability::Unknown), None);
-        assert_eq!(asks(&mut pace, Availability::Absent), Some(false));
+        assert_eq!(asks(&mut pace, PeerAvailability::Unknown), None);
+        assert_eq!(asks(&mut pace, PeerAvailability::Absent), Some(false));
         pace.note_wait(REFUSAL_PAUSE);
-        assert_eq!(asks(&mut pace, Availability::Unknown), Some(true));
+        assert_eq!(asks(&mut pace, PeerAvailability::Unknown), Some(true));
     }
 
     #[test]

@@ -14,11 +14,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
 use super::Callers;
-use super::replica_record::ReplicaRecord;
-use super::report::Report;
+use super::replica_record::ReplicaJournalEntry;
+use super::report::BackgroundEvent;
 use crate::driver::context::StateMachines;
 use crate::driver::tasks::{TaskState, Tasks};
-use crate::replica::Replica;
+use crate::replica::ReplicaRequest;
 
 /// How often the store is asked whether it has written the last blocks.
 const WRITE_POLL: Duration = Duration::from_millis(10);
@@ -29,7 +29,7 @@ impl Callers {
         &mut self,
         now: Now,
         (machines, tasks): (&mut StateMachines, &mut Tasks),
-        replica: Replica,
+        replica: ReplicaRequest,
         mut reply: oneshot::Sender<Result<(), GetError>>,
     ) {
         let mut request = Fetch::new(replica.url.clone())
@@ -53,7 +53,8 @@ impl Callers {
         machines.access.hide(caller.task);
         let request = Arc::new(request);
         let mut state = tasks.enter_replica(now, machines, caller, Arc::clone(&request));
-        let record = ReplicaRecord::begin(self.context.clone(), &replica, &request, state.clone());
+        let record =
+            ReplicaJournalEntry::begin(self.context.clone(), &replica, &request, state.clone());
         let limiter = tasks.limiter(&caller.task);
         let before = state.borrow_and_update().clone();
         tasks.publish(now, machines, replica.name.task());
@@ -71,7 +72,7 @@ impl Callers {
                 record.succeed();
             }
             drop(record);
-            context.report(Report::Left(caller)).await;
+            context.report(BackgroundEvent::Left(caller)).await;
             drop(outcome.map(|outcome| reply.send(outcome)));
         });
     }
@@ -84,7 +85,7 @@ impl Callers {
     }
 }
 
-fn register(now: Now, tracker: &mut LocalTracker, replica: &Replica) {
+fn register(now: Now, tracker: &mut LocalTracker, replica: &ReplicaRequest) {
     if let Some(age) = replica.offered {
         tracker.restore_confirmation(now, replica.task(), replica.version, age);
     }

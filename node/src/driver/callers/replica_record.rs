@@ -13,14 +13,14 @@ use tokio::time::sleep;
 
 use super::report::Context;
 use crate::driver::tasks::TaskState;
-use crate::replica::Replica;
+use crate::replica::ReplicaRequest;
 use crate::telemetry::journal::DownloadTicket;
 
 /// How often the journal learns how far a copy is.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(500);
 
 /// The record of a running copy. It leaves the journal if it is dropped before [`Self::succeed`].
-pub(super) struct ReplicaRecord {
+pub(super) struct ReplicaJournalEntry {
     context: Context,
     task: TaskId,
     version: VersionId,
@@ -35,10 +35,10 @@ pub(super) struct ReplicaRecord {
     _download: Download,
 }
 
-impl ReplicaRecord {
+impl ReplicaJournalEntry {
     pub(super) fn begin(
         context: Context,
-        replica: &Replica,
+        replica: &ReplicaRequest,
         request: &Fetch,
         state: watch::Receiver<TaskState>,
     ) -> Self {

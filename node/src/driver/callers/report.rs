@@ -2,7 +2,7 @@
 
 use dfnode_api::access::{CallerId, ReroutedTask};
 use dfnode_api::get::GetError;
-use dfnode_tracker::{BackToSource, BlockIndex, Meta, TaskId, VersionId};
+use dfnode_tracker::{BackToSourceReason, BlockIndex, Meta, TaskId, VersionId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -11,10 +11,10 @@ use super::session::Session;
 use crate::driver::legacy_host_local::LegacyTask;
 use crate::driver::stats::BypassReason;
 
-pub(super) type Context = crate::driver::context::Context<Report>;
+pub(super) type Context = crate::driver::context::Context<BackgroundEvent>;
 
 /// A message from a caller's background task.
-pub(in crate::driver) enum Report {
+pub(in crate::driver) enum BackgroundEvent {
     /// The store has dropped a block, and has logged why.
     Lost { task: TaskId, block: BlockIndex },
     /// The caller asks how to go on, perhaps because it was moved out of a task.
@@ -26,7 +26,7 @@ pub(in crate::driver) enum Report {
     /// The caller asks whether this node has no peers.
     IsAlone(oneshot::Sender<bool>),
     /// The caller asks whether it may read the source beside slow peers.
-    Detour(TaskId, BackToSource, oneshot::Sender<bool>),
+    Detour(TaskId, BackToSourceReason, oneshot::Sender<bool>),
     /// The cache seems to have room for a task that is being streamed.
     HasRoom(TaskId),
     /// The versions that lie aside have been compared with that of the caller's task. One may be newer.

@@ -20,7 +20,7 @@ use super::last_report::LastReported;
 use super::register::just_seen;
 use super::report::NextStep;
 use super::session::Session;
-use super::verification::PendingVerification;
+use super::verification::UnverifiedRanges;
 use super::wait_reason::StallTimer;
 use super::{Callers, WaitingCaller, cross_authority, serve, sharer_file};
 use crate::driver::context::StateMachines;
@@ -33,7 +33,7 @@ const MAX_CALLERS: usize = 4096;
 
 /// Where a request has led.
 #[derive(Clone, Copy)]
-struct Route {
+struct TaskAssignment {
     /// The caller in the task that serves it.
     caller: CallerId,
     /// The task of its URL.
@@ -157,7 +157,7 @@ impl Callers {
         }
         let applicant = CallerAccess::new(Arc::clone(&job.request), credential, job.caller.uid);
         machines.access.enter(caller, applicant, owner);
-        let place = Route {
+        let place = TaskAssignment {
             caller,
             asked_for,
             earlier,
@@ -172,11 +172,11 @@ impl Callers {
         now: Now,
         machines: &mut StateMachines,
         tasks: &mut Tasks,
-        route: Route,
+        route: TaskAssignment,
         credential: CredentialHash,
         job: DownloadJob,
     ) -> Session {
-        let Route {
+        let TaskAssignment {
             caller,
             asked_for,
             earlier,
@@ -187,7 +187,7 @@ impl Callers {
         let held = self.context.store.held(task).map(|held| held.byte_runs());
         let progress = self.context.store.progress(task);
         let had = progress.map_or_default(|progress| progress.borrow().byte_runs());
-        let audit = PendingVerification::new(
+        let audit = UnverifiedRanges::new(
             self.context.clone(),
             task,
             &clip(&had, &wanted(request.range, None)),

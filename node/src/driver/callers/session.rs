@@ -12,7 +12,7 @@ use dfnode_api::get::{
 use dfnode_api::wanted_range::takes_stream;
 use dfnode_base::ambient::Clock;
 use dfnode_store::Progress;
-use dfnode_store::outside::Reader;
+use dfnode_store::outside::DescriptorReaderGuard;
 use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use super::last_report::LastReported;
 use super::optional_waits::{at, changed};
 use super::report::Context;
 use super::stream::credit_reused;
-use super::verification::{AuditResult, PendingVerification};
+use super::verification::{UnverifiedRanges, VerificationResult};
 use crate::driver::stats::BypassReason;
 use crate::driver::tasks::{ReadableVersion, TaskState, same_kind, wanted};
 
@@ -53,9 +53,9 @@ pub(in crate::driver) struct Session {
     pub(super) decision: watch::Receiver<Decision>,
     pub(super) admission: watch::Receiver<Option<AdmittedVersion>>,
     pub(super) reported: LastReported,
-    pub(super) audit: PendingVerification,
+    pub(super) audit: UnverifiedRanges,
     pub(super) hub_check: HubCheck,
-    pub(super) reader: Reader,
+    pub(super) reader: DescriptorReaderGuard,
     /// Whether the caller has already waited for free space.
     pub(super) has_waited: bool,
     /// Whether the task's blocks go into another caller's draft, from which this one gets a stream.
@@ -226,7 +226,7 @@ impl Session {
     }
 
     /// Accounts for cached blocks that the audit found damaged.
-    fn note_damage(&mut self, audited: &AuditResult) {
+    fn note_damage(&mut self, audited: &VerificationResult) {
         if !audited.damaged.is_empty() {
             let runs = self.audit.still_there();
             let left = |had: &Range<u64>| clip(&runs, had);

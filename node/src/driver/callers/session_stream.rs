@@ -13,8 +13,8 @@ use dfnode_tracker::Meta;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::from_peers::{ByteSupplier, EarlierProgress, StopReason};
-use super::report::Report;
+use super::from_peers::{EarlierProgress, StopReason, StreamFetcher};
+use super::report::BackgroundEvent;
 use super::session::{Exit, Session, Step};
 use super::stream::Recipient;
 use crate::driver::stats::BypassReason;
@@ -97,7 +97,7 @@ impl Session {
             counted_from_source: self.reported.from_source,
             is_confirmed,
         };
-        let mut supplier = ByteSupplier::new(&context, to, meta, history);
+        let mut supplier = StreamFetcher::new(&context, to, meta, history);
         let ended = tokio::select! {
             biased;
             stop = self.interruption(meta) => Err(stop),
@@ -199,7 +199,7 @@ impl Session {
         async move {
             if let Some(named) = named {
                 context
-                    .request(|noted| Report::Bypassed(task, version, named, noted))
+                    .request(|noted| BackgroundEvent::Bypassed(task, version, named, noted))
                     .await;
             }
         }

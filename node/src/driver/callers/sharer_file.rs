@@ -3,29 +3,29 @@
 //! The store verifies each block. The caller gets a pipe or an unlinked file, and never the sharer's descriptor.
 
 use dfnode_api::get::{Caller, GetError, GetEvent, GetSummary};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use dfnode_store::ReadError;
 use dfnode_tracker::{Meta, TaskId};
 
 use super::caller_request::DownloadJob;
 use super::sink::internal;
 use super::stream::{ByteOrigin, Recipient};
-use crate::driver::context::DriverContext;
+use crate::driver::context::SharedHandles;
 
 /// The version that the caller gets in this way, if any. Whoever knows a share's whole address may read it.
-pub(super) fn find(context: &DriverContext, job: &DownloadJob) -> Option<Meta> {
+pub(super) fn find(context: &SharedHandles, job: &DownloadJob) -> Option<Meta> {
     let request = &job.request;
     // Jobs and volumes need the file in the cache. So does a range with a digest, which can only be checked there.
     let needs_cache = request.is_background()
         || job.caller.uid == Caller::POD.uid
         || request.range.is_some() && request.digest.is_some();
-    let address = Address::of(&request.url).filter(|_| !needs_cache)?;
+    let address = DigestAddress::of(&request.url).filter(|_| !needs_cache)?;
     context.store.referenced(address.task())
 }
 
 /// Serves one caller. Returns whether it must begin again, because the file has lost a block.
 pub(super) async fn run(
-    context: &DriverContext,
+    context: &SharedHandles,
     job: &DownloadJob,
     task: TaskId,
     meta: &Meta,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dfnode_gossip::Now;
-use dfnode_tracker::{BackToSource, VersionId};
+use dfnode_tracker::{BackToSourceReason, VersionId};
 
 /// The period over which a source's speed is measured.
 const WINDOW: Duration = Duration::from_secs(4);
@@ -34,7 +34,7 @@ pub(super) struct DownloadProgress {
 
 /// One caller's observations.
 #[derive(Debug)]
-pub(super) struct GuestMonitor {
+pub(super) struct AuthorityPaceMonitor {
     pace: MinimumRate,
     came: Now,
     /// After this wait the caller leaves a slow download without asking, because it would time out.
@@ -64,7 +64,7 @@ impl RateWindow {
     }
 }
 
-impl GuestMonitor {
+impl AuthorityPaceMonitor {
     /// A caller with a `timeout` keeps half of that for its own authority.
     pub(super) fn new(now: Now, is_host_local: bool, timeout: Option<Duration>) -> Self {
         let (time, rate) = if is_host_local {
@@ -110,7 +110,7 @@ impl GuestMonitor {
         &mut self,
         now: Now,
         gain: u64,
-        allow: impl FnOnce(BackToSource) -> bool,
+        allow: impl FnOnce(BackToSourceReason) -> bool,
     ) -> bool {
         self.window.all += gain;
         let began = self.window.began;
@@ -130,11 +130,11 @@ impl GuestMonitor {
     }
 
     /// The reason to leave at the end of a period, if there is one.
-    fn back_to_source(&self, now: Now) -> Option<BackToSource> {
+    fn back_to_source(&self, now: Now) -> Option<BackToSourceReason> {
         let RateWindow { began, own, all } = self.window;
         let stall = |since: Now, patience| {
             let waited = now - since;
-            (waited >= patience).then_some(BackToSource::Stall { waited, patience })
+            (waited >= patience).then_some(BackToSourceReason::Stall { waited, patience })
         };
         let Some(supply) = self.last else {
             return stall(self.came, WINDOW);
@@ -149,7 +149,7 @@ impl GuestMonitor {
         let rate = all / (now - began).as_secs().max(1);
         let is_fast = rate >= enough.min(supply.length / time.as_secs().max(1));
         let ends_soon = own >= supply.length.saturating_sub(supply.nearby);
-        (!is_fast && !ends_soon).then_some(BackToSource::Trial { rate })
+        (!is_fast && !ends_soon).then_some(BackToSourceReason::Trial { rate })
     }
 }
 
@@ -166,7 +166,7 @@ mod tests {
     /// Returns the second in which a guest gives up on a file of 600 MB. For each second, `state` returns how many
     /// megabytes are here and nearby.
     fn leaves(is_host_local: bool, files: u64, state: impl Fn(u64) -> (u64, u64)) -> Option<u64> {
-        let mut patience = GuestMonitor::new(at(0), is_host_local, None);
+        let mut patience = AuthorityPaceMonitor::new(at(0), is_host_local, None);
         (0..1000).find(|second| {
             let (here, nearby) = state(*second);
             let supply = DownloadProgress {
@@ -212,9 +212,10 @@ mod tests {
 
     #[test]
     fn a_refused_guest_stays_within_its_timeout() {
-        let allow = |it| matches!(it, BackToSource::Stall { waited, .. } if waited.as_secs() >= 21);
+        let allow =
+            |it| matches!(it, BackToSourceReason::Stall { waited, .. } if waited.as_secs() >= 21);
         for (timeout, expected) in [(None, 21), (Some(Duration::from_secs(20)), 10)] {
-            let mut patience = GuestMonitor::new(at(0), false, timeout);
+            let mut patience = AuthorityPaceMonitor::new(at(0), false, timeout);
             let left = (0..40).find(|second| patience.is_over(at(*second), 0, allow));
             assert_eq!(left, Some(expected));
         }
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn an_unbegun_download_is_doubted_with_backoff() {
-        let mut patience = GuestMonitor::new(at(0), false, None);
+        let mut patience = AuthorityPaceMonitor::new(at(0), false, None);
         let doubts = (0..40).filter(|second| patience.is_over(at(*second), 0, |_| true));
         assert_eq!(doubts.collect::<Vec<_>>(), [4, 8, 16, 32]);
     }

@@ -19,7 +19,7 @@ use dfnode_tracker::{BlockIndex, Digest, Extent, Meta, Part, TaskId};
 use tokio::time::sleep;
 
 use super::sink::Sink;
-use crate::driver::context::DriverContext;
+use crate::driver::context::SharedHandles;
 
 /// Where bytes have come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum ByteOrigin {
 /// The caller of a stream.
 #[derive(Clone, Copy)]
 pub(super) struct Recipient<'a> {
-    pub(super) context: &'a DriverContext,
+    pub(super) context: &'a SharedHandles,
     pub(super) request: &'a Fetch,
     pub(super) sender: &'a DownloadSender,
     pub(super) task: TaskId,

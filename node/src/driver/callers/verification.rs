@@ -11,13 +11,13 @@ use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
-use super::report::{Context, Report};
+use super::report::{BackgroundEvent, Context};
 
 /// Bytes verified at a time. Slices are small and paced by the caller, so that it finds them in the page cache.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Tracks the cached ranges that are withheld from one caller until they are verified.
-pub(super) struct PendingVerification {
+pub(super) struct UnverifiedRanges {
     context: Context,
     task: TaskId,
     /// The ranges that were cached when the caller arrived, in ascending order.
@@ -39,14 +39,14 @@ struct RunningCheck {
 }
 
 /// The result of verifying a slice.
-pub(super) struct AuditResult {
+pub(super) struct VerificationResult {
     /// Blocks that the store dropped.
     pub(super) damaged: Vec<BlockIndex>,
     /// Whether the caller was shown them.
     pub(super) were_seen: bool,
 }
 
-impl PendingVerification {
+impl UnverifiedRanges {
     /// Creates an audit of `had`, the ranges that are cached when the caller arrives.
     pub(super) fn new(context: Context, task: TaskId, had: &[Range<u64>]) -> Self {
         let touches = context.store.touches(task);
@@ -106,7 +106,9 @@ impl PendingVerification {
             let damaged = context.store.audit_since(task, range, touches).await?;
             for block in &damaged {
                 let block = *block;
-                context.report(Report::Damaged { task, block }).await;
+                context
+                    .report(BackgroundEvent::Damaged { task, block })
+                    .await;
             }
             Ok(damaged)
         });
@@ -122,7 +124,10 @@ impl PendingVerification {
     /// # Cancel safety
     ///
     /// Verification continues in the background, and the next call picks up the result.
-    pub(super) async fn next(&mut self, caller: &DownloadSender) -> Result<AuditResult, GetError> {
+    pub(super) async fn next(
+        &mut self,
+        caller: &DownloadSender,
+    ) -> Result<VerificationResult, GetError> {
         if self.running.is_none() {
             caller.caught_up().await;
             let Some(mut range) = self.unseen.pop_front() else {
@@ -155,6 +160,6 @@ impl PendingVerification {
             }
         };
         self.closed = were_seen && damaged.is_empty();
-        Ok(AuditResult { damaged, were_seen })
+        Ok(VerificationResult { damaged, were_seen })
     }
 }

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use tracing::info;
 
 use super::Callers;
-use crate::driver::reads::SourceNotice;
+use crate::driver::reads::SourceStatus;
 use crate::driver::tasks::Tasks;
 
 /// How often callers are told the reason.
@@ -88,18 +88,18 @@ impl Callers {
     }
 
     /// Tells the callers of a task what its source does.
-    pub(in crate::driver) fn publish_notice(&self, notice: &SourceNotice) {
-        let (SourceNotice::Sending(task) | SourceNotice::Failed(task, _)) = notice;
+    pub(in crate::driver) fn publish_notice(&self, notice: &SourceStatus) {
+        let (SourceStatus::Sending(task) | SourceStatus::Failed(task, _)) = notice;
         let mut names = self.callers_of(*task).map(|(_, it)| &it.request.content);
         let first = names.next();
         let has_one_source = names.all(|name| Some(name) == first);
         for (_, caller) in self.callers_of(*task) {
             let (wait, url) = (&caller.wait_reason, &caller.request.url);
             match notice {
-                SourceNotice::Sending(_) => wait.note_source_data(),
+                SourceStatus::Sending(_) => wait.note_source_data(),
                 // The failure may be that of another caller's source, and may name it.
-                SourceNotice::Failed(..) if !has_one_source => {}
-                SourceNotice::Failed(_, failure) => wait.note_failure(url, failure, MAX_FAILURES),
+                SourceStatus::Failed(..) if !has_one_source => {}
+                SourceStatus::Failed(_, failure) => wait.note_failure(url, failure, MAX_FAILURES),
             }
         }
     }

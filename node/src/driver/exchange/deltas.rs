@@ -8,7 +8,9 @@ use dfnode_base::metrics::Metric;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, TaskId, VersionId, Want};
-use dfnode_transport::compression::{Base, DeltaKey, DeltaRequest, DeltaScope, NoDelta, Versions};
+use dfnode_transport::compression::{
+    Base, BaseSearchScope, BlockAndBaseReader, DeltaKey, DeltaRequest, NoDelta,
+};
 use dfnode_transport::{BlockHeader, Link, Throttle};
 
 use super::sends::{SendKey, UploadOutcome};
@@ -46,7 +48,7 @@ impl DeltaRequests {
 }
 
 /// Where a block lies, and what this node has of the base of its delta.
-pub(super) struct DeltaPlan {
+pub(super) struct DeltaEncodingPlan {
     base: Base,
     span: Range<u64>,
     /// The length of the block's version.
@@ -55,7 +57,7 @@ pub(super) struct DeltaPlan {
     stored: Option<TaskId>,
 }
 
-impl DeltaPlan {
+impl DeltaEncodingPlan {
     /// Returns `None` unless `header` names a block of the task's current version. Its length is ignored.
     pub(super) fn new(tasks: &Tasks, header: &BlockHeader, base: Base) -> Option<Self> {
         let meta = tasks.meta(header.task)?;
@@ -95,9 +97,9 @@ impl DeltaPlan {
 
 /// An upload whose receiver takes a delta.
 pub(super) struct DeltaUpload {
-    plan: DeltaPlan,
+    plan: DeltaEncodingPlan,
     header: BlockHeader,
-    reach: DeltaScope,
+    reach: BaseSearchScope,
 }
 
 impl DeltaUpload {
@@ -174,7 +176,7 @@ struct BlockAndBase {
     base_length: u64,
 }
 
-impl Versions for BlockAndBase {
+impl BlockAndBaseReader for BlockAndBase {
     fn length(&self) -> u64 {
         self.length
     }
@@ -261,7 +263,7 @@ impl Exchange {
             block,
             length: 0,
         };
-        let plan = DeltaPlan::new(tasks, &header, request.base)?;
+        let plan = DeltaEncodingPlan::new(tasks, &header, request.base)?;
         header.length = u32::try_from(plan.span.end - plan.span.start).ok()?;
         Some(DeltaUpload {
             plan,

@@ -8,7 +8,7 @@ mod sends;
 
 use std::collections::BTreeMap;
 
-use dfnode_base::limits::Meter;
+use dfnode_base::limits::TransferLimiter;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, LocalTracker, TaskId};
 use dfnode_transport::BlockHeader;
@@ -26,11 +26,11 @@ type Context = super::context::Context<Report>;
 type Payments = BTreeMap<TaskId, Vec<ReceivedBlock>>;
 
 /// A finished payment.
-pub(super) struct PaymentDone {
+pub(super) struct RateLimitCharged {
     task: TaskId,
     bytes: u64,
     /// The task's share of the host's limit.
-    of_host: Meter,
+    of_host: TransferLimiter,
 }
 
 /// An event or result from a background task.
@@ -38,7 +38,7 @@ pub(super) enum Report {
     /// Uploads ended.
     Sent(Vec<EndedUpload>),
     /// The download limits have let bytes through.
-    Paid(PaymentDone),
+    Paid(RateLimitCharged),
     /// The disk has room for a block that waited.
     Admitted(ReceivedBlock),
     /// A compressed block was decoded.

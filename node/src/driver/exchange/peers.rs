@@ -22,7 +22,7 @@ const MAX_ISOLATION: Duration = Duration::from_hours(24);
 #[derive(Default)]
 pub(in crate::driver) struct Peers {
     counts: BTreeMap<PeerId, PeerTraffic>,
-    isolated: BTreeMap<PeerId, Isolated>,
+    isolated: BTreeMap<PeerId, IsolatedPeer>,
 }
 
 /// Payload that passed between this node and one peer.
@@ -34,7 +34,7 @@ pub(in crate::driver) struct PeerTraffic {
 
 /// A peer that this node refuses.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::driver) struct Isolated {
+pub(in crate::driver) struct IsolatedPeer {
     pub(in crate::driver) reason: BlameReason,
     pub(in crate::driver) until: Now,
     times: u32,
@@ -77,7 +77,7 @@ impl Peers {
         let span = FIRST_ISOLATION
             .saturating_mul(1 << times.min(10))
             .min(MAX_ISOLATION);
-        let isolated = Isolated {
+        let isolated = IsolatedPeer {
             reason,
             until: now + span,
             times: times.saturating_add(1),
@@ -98,7 +98,7 @@ impl Peers {
     }
 
     /// Every peer whose isolation is remembered.
-    pub(in crate::driver) fn isolated(&self) -> impl Iterator<Item = (&PeerId, &Isolated)> {
+    pub(in crate::driver) fn isolated(&self) -> impl Iterator<Item = (&PeerId, &IsolatedPeer)> {
         self.isolated.iter()
     }
 

@@ -2,11 +2,11 @@
 //!
 //! A task makes one payment at a time, so it has one share of the host's limit, as a source read has.
 
-use dfnode_base::limits::Meter;
+use dfnode_base::limits::TransferLimiter;
 use dfnode_gossip::Now;
 use dfnode_tracker::{LocalTracker, TaskId};
 
-use super::{Exchange, PaymentDone, ReceivedBlock, Report};
+use super::{Exchange, RateLimitCharged, ReceivedBlock, Report};
 use crate::driver::tasks::Tasks;
 
 /// The most turns at the limit that one payment takes. Smaller payments would wake the event loop more often.
@@ -16,7 +16,7 @@ impl Exchange {
     /// Begins to pay for a task's requests, unless it has no limit or is already paying.
     pub(in crate::driver) fn pay(&mut self, tracker: &LocalTracker, tasks: &Tasks, task: TaskId) {
         if !self.payments.contains_key(&task) && tracker.unpaid_bytes(&task) > 0 {
-            let of_host = Meter::new(self.context.limits.download.clone());
+            let of_host = TransferLimiter::new(self.context.limits.download.clone());
             self.begin_payment(tracker, tasks, task, of_host);
         }
     }
@@ -26,9 +26,9 @@ impl Exchange {
         tracker: &LocalTracker,
         tasks: &Tasks,
         task: TaskId,
-        of_host: Meter,
+        of_host: TransferLimiter,
     ) {
-        let of_task = Meter::new(tasks.limiter(&task));
+        let of_task = TransferLimiter::new(tasks.limiter(&task));
         let turn = of_task.turn_bytes().min(of_host.turn_bytes());
         let bytes = tracker
             .unpaid_bytes(&task)
@@ -41,7 +41,7 @@ impl Exchange {
         self.context.spawn(async move {
             tokio::join!(of_task.take(bytes), of_host.take(bytes));
             context
-                .report(Report::Paid(PaymentDone {
+                .report(Report::Paid(RateLimitCharged {
                     task,
                     bytes,
                     of_host,
@@ -55,7 +55,7 @@ impl Exchange {
         now: Now,
         tracker: &mut LocalTracker,
         tasks: &mut Tasks,
-        paid: PaymentDone,
+        paid: RateLimitCharged,
     ) {
         let held = self.payments.remove(&paid.task).unwrap_or_default();
         tracker.handle_paid(now, &paid.task, paid.bytes);

@@ -11,7 +11,7 @@ use futures::FutureExt as _;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::deltas::{DeltaPlan, count_fallback};
+use super::deltas::{DeltaEncodingPlan, count_fallback};
 use super::{Exchange, Report};
 use crate::driver::tasks::{ArrivedBlock, Tasks};
 
@@ -62,7 +62,7 @@ impl Exchange {
         permit: BlockPermit,
     ) {
         let context = self.context.clone();
-        let delta = Base::of_delta(&frame).map(|base| DeltaPlan::new(tasks, &header, base));
+        let delta = Base::of_delta(&frame).map(|base| DeltaEncodingPlan::new(tasks, &header, base));
         self.context.spawn(async move {
             let (on_wire, is_delta) = (frame.len(), delta.is_some());
             let length = header.length as usize;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use dfnode_base::limits::{Limiter, Meter};
+use dfnode_base::limits::{Limiter, TransferLimiter};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_store::ReadError;
 use dfnode_tracker::{BlockDigest, BlockIndex, LocalTracker, TaskId, VersionId, WHOLE_FILE};
@@ -70,7 +70,7 @@ struct RunningUpload {
 /// An upload's state under the upload limit.
 struct ThrottledUpload {
     /// The share of the limit, which the blocks of one task for one peer have together.
-    meter: Arc<Meter>,
+    meter: Arc<TransferLimiter>,
     /// The bytes that the host's statistics already include.
     counted: Arc<AtomicU64>,
 }
@@ -114,7 +114,7 @@ impl Sends {
         let mut others = self.running.range(first..=last);
         let meter = match others.find_map(|(_, other)| other.limited.as_ref()) {
             Some(other) => Arc::clone(&other.meter),
-            None => Arc::new(Meter::new(limiter.clone())),
+            None => Arc::new(TransferLimiter::new(limiter.clone())),
         };
         Some(ThrottledUpload {
             meter,

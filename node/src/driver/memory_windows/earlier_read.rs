@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dfnode_tracker::{BlockIndex, BlockSet, Layout};
 
-use super::{Key, OpenWindow, STEP_BYTES, Windows};
+use super::{Key, STEP_BYTES, WindowGuard, Windows};
 
 /// The read pauses when it is this far ahead of all cursors.
 const MAX_AHEAD_BYTES: u64 = 2 * STEP_BYTES;
@@ -17,7 +17,7 @@ const MAX_AHEAD_BYTES: u64 = 2 * STEP_BYTES;
 const MAX_BROUGHT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// What one read has brought, and will bring.
-pub(super) struct EarlierRead {
+pub(super) struct InheritedSourceRead {
     pub(super) blocks: BTreeMap<BlockIndex, Bytes>,
     /// The blocks that are still to come.
     pub(super) rest: Range<u32>,
@@ -27,7 +27,7 @@ pub(super) struct EarlierRead {
     charge: u64,
 }
 
-impl EarlierRead {
+impl InheritedSourceRead {
     pub(super) fn has_or_expects(&self, block: BlockIndex) -> bool {
         self.blocks.contains_key(&block) || self.rest.contains(&block.0)
     }
@@ -63,11 +63,11 @@ impl Windows {
         state
             .brought
             .get(&key)
-            .is_some_and(EarlierRead::is_far_ahead)
+            .is_some_and(InheritedSourceRead::is_far_ahead)
     }
 }
 
-impl OpenWindow {
+impl WindowGuard {
     /// Takes the `blocks` that have come from the source, and lets the cursors wait for the `rest`. Returns whether there is
     /// memory for that.
     pub(in crate::driver) fn adopt(
@@ -87,7 +87,7 @@ impl OpenWindow {
         if taken + charge > MAX_BROUGHT_BYTES {
             return false;
         }
-        let brought = EarlierRead {
+        let brought = InheritedSourceRead {
             blocks,
             rest,
             front: 0,

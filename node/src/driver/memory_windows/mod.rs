@@ -17,13 +17,13 @@ use bytes::Bytes;
 use dfnode_gossip::Now;
 use dfnode_store::{Progress, ReadError, Store};
 use dfnode_tracker::{
-    Availability, BlockIndex, BlockSet, LocalTracker, Meta, TaskId, VersionId, WaitReason,
+    BlockIndex, BlockSet, LocalTracker, Meta, PeerAvailability, TaskId, VersionId, WaitReason,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use self::earlier_read::EarlierRead;
+use self::earlier_read::InheritedSourceRead;
 
 /// The memory of all windows. Half is for blocks ahead of the readers, and half keeps passed ones for neighbours.
 const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
@@ -49,7 +49,7 @@ pub(crate) struct Windows {
 #[derive(Default)]
 struct State {
     open: BTreeMap<Key, BTreeMap<BlockIndex, Bytes>>,
-    brought: BTreeMap<Key, EarlierRead>,
+    brought: BTreeMap<Key, InheritedSourceRead>,
     places: BTreeMap<u64, CursorPosition>,
     last_number: u64,
     spoilt: VecDeque<Key>,
@@ -63,7 +63,7 @@ struct CursorPosition {
     rest: Range<u32>,
     /// The block at which its window must move again.
     moves_at: u32,
-    availability: Availability,
+    availability: PeerAvailability,
     /// Whether one of its blocks has arrived since it last asked.
     has_gained: bool,
     /// Its place in the line for memory, while it lacks its block.
@@ -81,7 +81,7 @@ pub(super) struct Readers {
 }
 
 /// Keeps a window open.
-pub(super) struct OpenWindow {
+pub(super) struct WindowGuard {
     windows: Arc<Windows>,
     key: Key,
 }
@@ -103,11 +103,11 @@ pub(super) struct Cursor {
 
 impl Windows {
     /// Opens the window of a version, which must have none.
-    pub(super) fn open(self: &Arc<Self>, task: TaskId, version: VersionId) -> OpenWindow {
+    pub(super) fn open(self: &Arc<Self>, task: TaskId, version: VersionId) -> WindowGuard {
         let key = (task, version);
         self.state.lock().open.insert(key, BTreeMap::new());
         self.moved.notify_one();
-        OpenWindow {
+        WindowGuard {
             windows: Arc::clone(self),
             key,
         }
@@ -128,7 +128,7 @@ impl Windows {
             block_bytes: meta.layout.block_bytes().into(),
             moves_at: blocks.start,
             rest: blocks,
-            availability: Availability::Unknown,
+            availability: PeerAvailability::Unknown,
             has_gained: false,
             turn: None,
             changed: Arc::clone(&changed),
@@ -196,7 +196,7 @@ impl Windows {
             if place.turn.is_some() {
                 let brought = state.brought.get(&place.key);
                 let is_fed = brought.is_some_and(|it| it.rest.contains(&place.rest.start));
-                let is_absent = place.availability == Availability::Absent;
+                let is_absent = place.availability == PeerAvailability::Absent;
                 readers.wait_reason = Some(if is_fed || is_absent {
                     WaitReason::Source
                 } else {
@@ -227,13 +227,13 @@ impl Windows {
             let of = |block| tracker.availability(now, &task, BlockIndex(block));
             let mut found = of(next);
             // If no host has taken the lease that the read returned, none reads the blocks after it.
-            if found == Availability::Unknown
+            if found == PeerAvailability::Unknown
                 && brought
                     .get(&place.key)
                     .is_some_and(|it| it.rest.end == next)
-                && next.checked_sub(1).map(of) == Some(Availability::Absent)
+                && next.checked_sub(1).map(of) == Some(PeerAvailability::Absent)
             {
-                found = Availability::Absent;
+                found = PeerAvailability::Absent;
             }
             if std::mem::replace(&mut place.availability, found) != found {
                 place.changed.notify_one();
@@ -290,7 +290,7 @@ impl State {
     }
 }
 
-impl OpenWindow {
+impl WindowGuard {
     /// Adds a verified block. The tracker accepts only those that the window wants.
     pub(super) fn put(&self, block: BlockIndex, bytes: Bytes) {
         let mut state = self.windows.state.lock();
@@ -306,7 +306,7 @@ impl OpenWindow {
     }
 }
 
-impl Drop for OpenWindow {
+impl Drop for WindowGuard {
     fn drop(&mut self) {
         let mut state = self.windows.state.lock();
         state.open.remove(&self.key);
@@ -349,14 +349,14 @@ impl Cursor {
     }
 
     /// Whether the next block will come without a read of the caller's own.
-    pub(super) fn availability(&self) -> Availability {
+    pub(super) fn availability(&self) -> PeerAvailability {
         let state = self.windows.state.lock();
         let Some(place) = state.places.get(&self.number) else {
-            return Availability::Unknown;
+            return PeerAvailability::Unknown;
         };
         let brought = state.brought.get(&self.key);
         if brought.is_some_and(|it| it.has_or_expects(BlockIndex(place.rest.start))) {
-            return Availability::Certain;
+            return PeerAvailability::Certain;
         }
         place.availability
     }
@@ -411,7 +411,7 @@ mod tests {
                     block_bytes,
                     rest: number * 100..10_000,
                     moves_at: 0,
-                    availability: Availability::Near,
+                    availability: PeerAvailability::Near,
                     has_gained: false,
                     turn: (number == readers - 1).then_some(1),
                     changed: Arc::default(),

@@ -20,7 +20,7 @@ use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, Meta, SourceFailure, TaskId};
 use tokio::time::timeout;
 
-use crate::driver::context::DriverContext;
+use crate::driver::context::SharedHandles;
 
 /// Number of samples that are compared.
 const SAMPLES: usize = 3;
@@ -58,7 +58,7 @@ pub(super) fn samples(key: &[u8; 32], content: &ContentName, meta: &Meta) -> Vec
 
 /// Compares `samples` from the source of `request` with the local copy.
 pub(super) async fn ask(
-    context: &DriverContext,
+    context: &SharedHandles,
     task: TaskId,
     meta: &Meta,
     samples: Vec<Sample>,
@@ -102,7 +102,7 @@ fn pick(meta: &Meta, for_block: u64, for_range: u64) -> Option<Sample> {
 
 /// Reads a sample, waiting until its block is downloaded.
 async fn local_sample(
-    context: &DriverContext,
+    context: &SharedHandles,
     task: TaskId,
     meta: &Meta,
     block: BlockIndex,

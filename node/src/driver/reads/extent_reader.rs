@@ -43,7 +43,7 @@ pub(super) struct ExtentReader<'a> {
     is_for_other_hosts: bool,
     intake: &'a ReadLimiter,
     heartbeat: Heartbeat,
-    cutting: Option<BlockSplitter>,
+    cutting: Option<VersionBeingRead>,
     /// The prefix of the first block that an earlier read saved.
     begun: Bytes,
     /// When an incomplete block was last saved, or a block was completed.
@@ -51,7 +51,7 @@ pub(super) struct ExtentReader<'a> {
 }
 
 /// A version that is being read.
-struct BlockSplitter {
+struct VersionBeingRead {
     meta: Meta,
     cutter: Cutter,
 }
@@ -121,7 +121,7 @@ impl<'a> ExtentReader<'a> {
                     if self.cutting.is_none() {
                         self.cutting = self.plan(head).await;
                         let cutting = self.cutting.as_ref();
-                        let Some(BlockSplitter { meta, cutter }) =
+                        let Some(VersionBeingRead { meta, cutter }) =
                             cutting.filter(|it| !it.cutter.is_done())
                         else {
                             return Ok(None);
@@ -212,12 +212,12 @@ impl<'a> ExtentReader<'a> {
     }
 
     /// Asks the loop which blocks to take from a response with this head.
-    async fn plan(&self, head: SourceHead) -> Option<BlockSplitter> {
+    async fn plan(&self, head: SourceHead) -> Option<VersionBeingRead> {
         let (plan, answer) = oneshot::channel();
         let key = self.key;
         self.context.report(Report::Head { key, head, plan }).await;
         let ReadPlan { meta, run } = answer.await.ok().flatten()?;
-        Some(BlockSplitter {
+        Some(VersionBeingRead {
             cutter: Cutter::new(meta.layout, run, &self.begun),
             meta,
         })
@@ -225,7 +225,7 @@ impl<'a> ExtentReader<'a> {
 
     /// Counts the `received` bytes, and splits the wanted ones into blocks. Returns whether the extent is complete.
     async fn cut(&mut self, received: u64, mut bytes: Bytes) -> bool {
-        if let Some(BlockSplitter { meta, .. }) = &self.cutting {
+        if let Some(VersionBeingRead { meta, .. }) = &self.cutting {
             let window = (self.key.task, meta.version);
             self.context.windows.wait_for_cursors(window).await;
         }
@@ -236,7 +236,7 @@ impl<'a> ExtentReader<'a> {
             .await;
         self.heartbeat.show(self.context, self.key, received).await;
         loop {
-            let Some(BlockSplitter { cutter, .. }) = &mut self.cutting else {
+            let Some(VersionBeingRead { cutter, .. }) = &mut self.cutting else {
                 return false;
             };
             if bytes.is_empty() || cutter.is_done() {
@@ -266,7 +266,7 @@ impl<'a> ExtentReader<'a> {
     /// Saves an incomplete block, so that a later read can resume it.
     pub(super) async fn keep_begun(&mut self) {
         self.kept = Instant::now();
-        let Some(BlockSplitter { meta, cutter, .. }) = &self.cutting else {
+        let Some(VersionBeingRead { meta, cutter, .. }) = &self.cutting else {
             return;
         };
         if let Some((block, bytes)) = cutter.begun().filter(|_| !meta.single) {

@@ -32,7 +32,7 @@ use tracing::{debug, info, warn};
 use self::extent_reader::ExtentReader;
 use self::limiter::ReadLimiter;
 pub(super) use self::requests::Report;
-use self::requests::{Context, CutBlock, ExtentName, ReadEnd, ReadKey};
+use self::requests::{Context, CutBlock, ExtentDisplay, ReadEnd, ReadKey};
 use self::stalled_callers::UnansweredRead;
 use self::validation::SharedCheck;
 pub(super) use self::validation::ask;
@@ -87,7 +87,7 @@ struct RunningRead {
 }
 
 /// What the callers of a task should hear about its source.
-pub(super) enum SourceNotice {
+pub(super) enum SourceStatus {
     /// It is sending.
     Sending(TaskId),
     /// A request has failed.
@@ -142,7 +142,7 @@ impl SourceReads {
             return tracker.handle_source_end(now, &task, lease.id, Ok(None));
         }
         let request = &applicant.request;
-        debug!(task = %task.short(), lease = lease.id, extent = ?ExtentName(&lease.extent), "reading the source");
+        debug!(task = %task.short(), lease = lease.id, extent = ?ExtentDisplay(&lease.extent), "reading the source");
         self.context
             .traces
             .note(now, task, ByteRoute::Source(lease.id), 0);
@@ -289,11 +289,11 @@ impl SourceReads {
         machines: &mut StateMachines,
         tasks: &mut Tasks,
         report: Report,
-    ) -> Option<SourceNotice> {
+    ) -> Option<SourceStatus> {
         if let Report::Bytes { key, .. } = &report
             && self.feeding.contains_key(key)
         {
-            return Some(SourceNotice::Sending(key.task));
+            return Some(SourceStatus::Sending(key.task));
         }
         let report = self.handle_feed_report(tasks, report)?;
         match self.handle_race_report(now, &mut machines.tracker, report)? {
@@ -318,7 +318,7 @@ impl SourceReads {
                     .tracker
                     .handle_source_bytes(now, &key.task, key.lease, bytes);
                 tasks.report_limit(now, &mut machines.tracker, &key.task);
-                return Some(SourceNotice::Sending(key.task));
+                return Some(SourceStatus::Sending(key.task));
             }
             Report::Unchanged {
                 key,
@@ -356,7 +356,7 @@ impl SourceReads {
                 running.read_ahead_limit.store(limit, Ordering::Relaxed);
             }
             Report::Resumes { key, failure } => {
-                return Some(SourceNotice::Failed(key.task, failure));
+                return Some(SourceStatus::Failed(key.task, failure));
             }
             Report::PlainRequestAnswered { key } => {
                 if self.running.get(&key)?.unanswered.is_some() {
@@ -497,7 +497,7 @@ impl SourceReads {
         ReadKey { task, lease }: ReadKey,
         RunningRead { caller, extent, .. }: RunningRead,
         end: ReadEnd,
-    ) -> Option<SourceNotice> {
+    ) -> Option<SourceStatus> {
         let StateMachines { tracker, access } = machines;
         self.context
             .traces
@@ -553,7 +553,7 @@ impl SourceReads {
         } else {
             tracker.handle_source_end(now, &task, lease, end);
         }
-        is_told.then_some(SourceNotice::Failed(task, failure))
+        is_told.then_some(SourceStatus::Failed(task, failure))
     }
 }
 

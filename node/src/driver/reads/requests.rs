@@ -89,9 +89,9 @@ pub(super) type Permit = Option<Arc<OwnedSemaphorePermit>>;
 pub(in crate::driver) type ReadEnd = Result<Option<u64>, SourceFailure>;
 
 /// An extent in a log line.
-pub(super) struct ExtentName<'a>(pub(super) &'a Extent);
+pub(super) struct ExtentDisplay<'a>(pub(super) &'a Extent);
 
-impl std::fmt::Debug for ExtentName<'_> {
+impl std::fmt::Debug for ExtentDisplay<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Extent::Probe => f.write_str("probe"),

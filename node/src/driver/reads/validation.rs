@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Report, SourceReads, content_proof};
 use crate::answers::ContentResponse;
-use crate::driver::context::{DriverContext, StateMachines};
+use crate::driver::context::{SharedHandles, StateMachines};
 use crate::host_local::strip_host_marker;
 
 /// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
@@ -255,7 +255,7 @@ impl SourceReads {
 
 /// Sends a validation request to learn whether the source would give that version to this caller.
 pub(in crate::driver) async fn ask(
-    context: &DriverContext,
+    context: &SharedHandles,
     request: ReadRequest,
 ) -> AuthorizationAnswer {
     answer_of(context.source.fetch(request).next().await)

@@ -18,7 +18,7 @@ use dfnode_gossip::Now;
 use dfnode_source::hubs::HubPath;
 use dfnode_store::{TaskSummary, version_id};
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
-use dfnode_transport::compression::{Base, DeltaRequest, DeltaScope};
+use dfnode_transport::compression::{Base, BaseSearchScope, DeltaRequest};
 use tracing::debug;
 use url::{Position, Url};
 
@@ -41,9 +41,9 @@ pub(super) struct ChosenBase {
 
 /// For each large file of a hub, the task of its last content, and when that was used. Every content is another task.
 #[derive(Default)]
-pub(super) struct HubFiles(BTreeMap<[u8; 32], (u64, TaskId)>);
+pub(super) struct LatestHubTasks(BTreeMap<[u8; 32], (u64, TaskId)>);
 
-impl HubFiles {
+impl LatestHubTasks {
     /// Records a task if it is complete and a hub's file.
     pub(super) fn note(&mut self, task: TaskId, entry: &Entry) {
         let is_base = entry.is_complete() && entry.meta.as_ref().is_some_and(has_deltas);
@@ -150,14 +150,14 @@ impl Tasks {
             return None;
         }
         let offset = entry.meta.as_ref()?.layout.range_of(want.block).start;
-        let in_place = (offset < base.length).then_some(DeltaScope::InPlace);
+        let in_place = (offset < base.length).then_some(BaseSearchScope::InPlace);
         let request = |reach| DeltaRequest {
             task: want.task,
             block: want.block,
             base: base.name,
             reach,
         };
-        let reaches = in_place.into_iter().chain([DeltaScope::Anywhere]);
+        let reaches = in_place.into_iter().chain([BaseSearchScope::Anywhere]);
         Some(reaches.map(request).collect())
     }
 

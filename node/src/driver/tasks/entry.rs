@@ -16,7 +16,7 @@ use super::block_origins::Suppliers;
 use super::delta_bases::ChosenBase;
 use super::same_kind;
 use super::state::TaskState;
-use crate::driver::memory_windows::OpenWindow;
+use crate::driver::memory_windows::WindowGuard;
 
 /// A background task that computes whole-file digests.
 pub(super) type EarlyHash = AbortOnDropHandle<Option<Vec<Digest>>>;
@@ -33,7 +33,7 @@ pub(super) struct Entry {
     pub(super) meta: Option<Meta>,
     pub(super) file: FileState,
     /// Takes the blocks while the store cannot.
-    pub(super) window: Option<Box<OpenWindow>>,
+    pub(super) window: Option<Box<WindowGuard>>,
     /// Protects the task from eviction while it has callers.
     pub(super) in_use: Option<Pin>,
     pub(super) state: watch::Sender<TaskState>,

@@ -6,12 +6,12 @@ use dfnode_api::names::TaskUrl;
 use dfnode_gossip::Now;
 use dfnode_source::authority;
 use dfnode_store::outside::Refusal;
-use dfnode_store::{About, NewTask};
+use dfnode_store::{About, ImportedTask};
 use dfnode_tracker::Meta;
 
 use super::Tasks;
 use crate::driver::context::StateMachines;
-use crate::offered_files::{Adoption, Proof};
+use crate::offered_files::{Proof, VerifiedFile};
 
 impl Tasks {
     /// Leaves the task as a restart would find it after a download into that file.
@@ -19,11 +19,11 @@ impl Tasks {
         &mut self,
         now: Now,
         machines: &mut StateMachines,
-        Adoption {
+        VerifiedFile {
             request,
             uid,
             proof,
-        }: Adoption,
+        }: VerifiedFile,
     ) -> Result<(), Refusal> {
         let (task, context) = (task_of(&request, None), self.context.clone());
         let store = &context.store;
@@ -40,7 +40,7 @@ impl Tasks {
                 let about = about(&request, uid, &meta);
                 self.remove(now, machines, task);
                 let sign = |bytes: &[u8]| context.identity.sign(bytes);
-                store.add_output(NewTask { task, meta, about }, file, context.me, sign)?
+                store.add_output(ImportedTask { task, meta, about }, file, context.me, sign)?
             }
             Proof::Earlier(file) => {
                 let stored = store.adopt(task, file)?;

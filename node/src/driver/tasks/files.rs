@@ -8,7 +8,7 @@ use dfnode_api::get::{Fetch, GetError};
 use dfnode_api::wanted_range::{checks_git_digest, takes_stream};
 use dfnode_gossip::{Now, PeerId};
 use dfnode_source::authority;
-use dfnode_store::{About, ProtectedFrom, PutError, ReservationNeeds, ReserveError, UnsavedHold};
+use dfnode_store::{About, ProtectedFrom, PutError, ReservationScope, ReserveError, UnsavedHold};
 use dfnode_tracker::eviction::is_keeper;
 use dfnode_tracker::{
     BlockDigest, BlockIndex, BlockSet, LocalTracker, Meta, SignedBatch, TaskId, Verdict,
@@ -137,13 +137,13 @@ impl Tasks {
     }
 
     /// What the callers of a task need in the cache. A window gives way only to room for the whole file.
-    fn needed_space(&self, task: TaskId, meta: &Meta) -> ReservationNeeds {
+    fn needed_space(&self, task: TaskId, meta: &Meta) -> ReservationScope {
         let Some(entry) = self
             .entries
             .get(&task)
             .filter(|entry| entry.window.is_none())
         else {
-            return ReservationNeeds::Whole;
+            return ReservationScope::Whole;
         };
         // A caller that must wait for a digest is asked for its draft too late.
         let offers_draft = |request: &Arc<Fetch>| {
@@ -155,10 +155,10 @@ impl Tasks {
             && entry.requests.values().all(|request| takes_stream(request))
             && self.context.writes_output()
         {
-            return ReservationNeeds::Output;
+            return ReservationScope::Output;
         }
         self.missing_part(task, meta)
-            .map_or(ReservationNeeds::Whole, ReservationNeeds::Part)
+            .map_or(ReservationScope::Whole, ReservationScope::Part)
     }
 
     /// The number of requested bytes that are not cached, if all callers want only ranges.
@@ -205,7 +205,7 @@ impl Tasks {
         let is_too_small = self.context.store.is_part(task)
             && !self.context.store.is_unreserved(task)
             && !self.context.store.has_outside(task)
-            && self.needed_space(task, meta) == ReservationNeeds::Whole;
+            && self.needed_space(task, meta) == ReservationScope::Whole;
         let Some(entry) = self.entries.get_mut(&task) else {
             return;
         };

@@ -1,11 +1,11 @@
 //! Enters a file that was read from a pack as a task of its own.
 
 use dfnode_gossip::Now;
-use dfnode_store::{NewTask, StoredTask, version_id};
+use dfnode_store::{ImportedTask, StoredTask, version_id};
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 
 use super::Tasks;
-use crate::callbacks::unpacker::Unpacked;
+use crate::callbacks::unpacker::UnpackedFile;
 use crate::driver::context::StateMachines;
 
 impl Tasks {
@@ -15,9 +15,9 @@ impl Tasks {
         &mut self,
         now: Now,
         machines: &mut StateMachines,
-        file: Unpacked,
+        file: UnpackedFile,
     ) -> Option<()> {
-        let Unpacked {
+        let UnpackedFile {
             from,
             task,
             meta,
@@ -63,7 +63,7 @@ impl Tasks {
             digests,
             signature: context.identity.sign(&signed).to_vec(),
         };
-        let named = NewTask {
+        let named = ImportedTask {
             task,
             meta: meta.clone(),
             about: about.clone(),

@@ -11,7 +11,7 @@ use super::Tasks;
 use super::early_blocks::{EarlyBlocks, MAX_ADOPTED_BYTES};
 use super::entry::{Completion, FileState};
 use crate::driver::context::StateMachines;
-use crate::driver::memory_windows::OpenWindow;
+use crate::driver::memory_windows::WindowGuard;
 
 impl Tasks {
     /// The next task that has got a window instead of its reservation.
@@ -26,7 +26,7 @@ impl Tasks {
         })
     }
 
-    pub(in crate::driver) fn window(&self, task: TaskId) -> Option<&OpenWindow> {
+    pub(in crate::driver) fn window(&self, task: TaskId) -> Option<&WindowGuard> {
         self.entries.get(&task)?.window.as_deref()
     }
 

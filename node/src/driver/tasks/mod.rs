@@ -36,7 +36,7 @@ use dfnode_tracker::compact::CompactMap;
 use dfnode_tracker::{BlockIndex, Digest, LocalTracker, Meta, TaskId, Tracker as _, VersionId};
 use tokio::sync::watch;
 
-use self::delta_bases::HubFiles;
+use self::delta_bases::LatestHubTasks;
 pub(crate) use self::earlier_versions::previous_id;
 pub(super) use self::early_blocks::EarlyBlocks;
 use self::entry::{Entry, FileState};
@@ -90,7 +90,7 @@ pub(super) struct Tasks {
     refused: VecDeque<(TaskId, EarlyBlocks)>,
     /// The superseded versions, by the task that each belonged to.
     superseded: BTreeMap<TaskId, Superseded>,
-    hub_files: HubFiles,
+    hub_files: LatestHubTasks,
 }
 
 impl Tasks {
@@ -110,7 +110,7 @@ impl Tasks {
             early: BTreeMap::new(),
             refused: VecDeque::new(),
             superseded: BTreeMap::new(),
-            hub_files: HubFiles::default(),
+            hub_files: LatestHubTasks::default(),
         }
     }
 

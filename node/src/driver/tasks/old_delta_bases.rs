@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dfnode_gossip::Now;
 use dfnode_store::Store;
-use dfnode_store::outside::Reader;
+use dfnode_store::outside::DescriptorReaderGuard;
 use dfnode_tracker::TaskId;
 
 use super::Tasks;
@@ -24,7 +24,7 @@ pub(super) struct Superseded {
     id: TaskId,
     last_used: Now,
     /// If the version lies in an output that its successor replaces, this keeps the store from copying it.
-    _reader: Reader,
+    _reader: DescriptorReaderGuard,
 }
 
 impl Drop for Superseded {

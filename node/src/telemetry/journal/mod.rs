@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dfnode_api::get::{
-    Caller, Download, DownloadObserver, DownloadResult, Fetch, GetError, Outcome, WaitReason,
+    Caller, Download, DownloadResult, Fetch, GetError, Outcome, WaitReason, WeakDownloadHandle,
 };
 use dfnode_api::names::Audience;
 use dfnode_base::ambient::{Clock, unix_millis};
@@ -56,7 +56,7 @@ struct State {
 
 #[derive(Debug)]
 struct RunningDownload {
-    watch: DownloadObserver,
+    watch: WeakDownloadHandle,
     began_unix_ms: u64,
     request: Mutex<Request>,
     /// Its pack, once the node has checked that.

@@ -16,9 +16,9 @@ const REACHED_AFTER: Duration = Duration::from_millis(750);
 
 /// When the queue became full, and the bytes that have left it since.
 #[derive(Debug, Default)]
-pub(crate) struct Congestion(Option<(Now, u64)>);
+pub(crate) struct FullQueuePeriod(Option<(Now, u64)>);
 
-impl Congestion {
+impl FullQueuePeriod {
     /// Notes that `freed` bytes have left the queue, in which `waiting` bytes remain.
     pub(crate) const fn note(&mut self, now: Now, waiting: i64, freed: u64) {
         self.0 = match self.0 {
@@ -51,8 +51,8 @@ mod tests {
     #[test]
     fn only_a_queue_that_stays_full_limits() {
         let at = |millis: u64| Now::from_micros(millis * 1000);
-        let mut queue = Congestion::default();
-        let limit = |queue: &Congestion, millis| {
+        let mut queue = FullQueuePeriod::default();
+        let limit = |queue: &FullQueuePeriod, millis| {
             let limit = queue.limit(at(millis))?;
             Some((limit.bytes_per_sec / MIB, limit.is_reached))
         };

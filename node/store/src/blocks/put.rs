@@ -8,7 +8,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, DiskLimit, SignedBatch, TaskId, Ve
 use tokio::sync::oneshot;
 
 use super::disk_rate::MAX_WAITING_BYTES;
-use super::writer::{Part, WriteJob};
+use super::writer::{BlockPart, WriteJob};
 use crate::containerd::new_layers::name_of_new_layer;
 use crate::entry::ReservationState;
 use crate::{About, PutError, Store};
@@ -49,9 +49,9 @@ impl Store {
         if taken.ready {
             let is_hashed_apart = taken.has_subtrees && inner.queue.is_behind(&entry);
             let parts = is_hashed_apart
-                .then_some(Part::Subtrees)
+                .then_some(BlockPart::Subtrees)
                 .into_iter()
-                .chain([Part::Whole]);
+                .chain([BlockPart::Whole]);
             inner.queue.push(parts.map(|part| WriteJob {
                 entry: Arc::clone(&entry),
                 block,
@@ -94,7 +94,7 @@ impl Store {
         self.inner().queue.push([WriteJob {
             entry,
             block,
-            part: Part::Beginning { bytes, _done: done },
+            part: BlockPart::Beginning { bytes, _done: done },
         }]);
         // The writer signals completion by dropping the sender.
         let _ = written.await;

@@ -11,7 +11,7 @@ use dfnode_base::simulated;
 use dfnode_tracker::{BlockIndex, DiskLimit};
 use tokio::sync::{oneshot, watch};
 
-use super::disk_rate::Congestion;
+use super::disk_rate::FullQueuePeriod;
 use super::progress::WriteFailure;
 use crate::entry::{BlockLocation, Entry, FileStamp, WriteOutcome};
 use crate::inner::Inner;
@@ -20,18 +20,18 @@ use crate::inner::Inner;
 pub(crate) struct WriteJob {
     pub(crate) entry: Arc<Entry>,
     pub(crate) block: BlockIndex,
-    pub(crate) part: Part,
+    pub(crate) part: BlockPart,
 }
 
 impl WriteJob {
     /// The generation of the file that it writes.
     fn generation(&self) -> Option<u64> {
-        (!matches!(self.part, Part::Subtrees)).then_some(self.entry.generation)
+        (!matches!(self.part, BlockPart::Subtrees)).then_some(self.entry.generation)
     }
 }
 
 /// The part of a block to write.
-pub(crate) enum Part {
+pub(crate) enum BlockPart {
     /// All of it; the entry has the bytes. Pending blocks that follow it share its write.
     Whole,
     /// Nothing; the block is only hashed for the file's digest, which any number of threads can do at once.
@@ -52,7 +52,7 @@ pub(crate) struct WriteQueue {
     low_water: watch::Sender<u64>,
     /// Bytes in memory that are in no file yet. It is negative while a writer has counted a block before its producer.
     waiting: watch::Sender<i64>,
-    congestion: Mutex<Congestion>,
+    congestion: Mutex<FullQueuePeriod>,
 }
 
 struct State {
@@ -132,9 +132,9 @@ impl WriteQueue {
     }
 
     /// Wakes no writer until the result is dropped.
-    pub(crate) fn gather(&self) -> WriteBatching<'_> {
+    pub(crate) fn gather(&self) -> DeferredWakeGuard<'_> {
         self.lock().to_wake.get_or_insert(0);
-        WriteBatching(self)
+        DeferredWakeGuard(self)
     }
 
     /// Whether blocks of this file wait for its writer, so that another thread has time to hash a new one.
@@ -167,7 +167,7 @@ impl WriteQueue {
         self.congestion().limit(Clock::now())
     }
 
-    fn congestion(&self) -> MutexGuard<'_, Congestion> {
+    fn congestion(&self) -> MutexGuard<'_, FullQueuePeriod> {
         (self.congestion.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -214,9 +214,9 @@ impl WriteQueue {
 }
 
 /// See [`WriteQueue::gather`].
-pub(crate) struct WriteBatching<'a>(&'a WriteQueue);
+pub(crate) struct DeferredWakeGuard<'a>(&'a WriteQueue);
 
-impl Drop for WriteBatching<'_> {
+impl Drop for DeferredWakeGuard<'_> {
     fn drop(&mut self) {
         let to_wake = self.0.lock().to_wake.take();
         match to_wake {
@@ -231,9 +231,9 @@ impl Drop for WriteBatching<'_> {
 pub(crate) fn run(inner: &Inner) {
     while let Some((ticket, job)) = inner.queue.take() {
         match job.part {
-            Part::Subtrees => job.entry.hash_subtrees(job.block),
-            Part::Whole => write(inner, &job),
-            Part::Beginning { ref bytes, .. } => {
+            BlockPart::Subtrees => job.entry.hash_subtrees(job.block),
+            BlockPart::Whole => write(inner, &job),
+            BlockPart::Beginning { ref bytes, .. } => {
                 check_before_write(&job.entry);
                 if job.entry.write_begun(job.block, bytes) {
                     inner.committer.touch(&job.entry, bytes.len() as u64);

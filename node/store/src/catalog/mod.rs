@@ -18,8 +18,8 @@ use dfnode_tracker::eviction::{EvictedSpares, EvictionClass};
 pub(super) use self::order::EvictionCandidate;
 use self::order::LruOrder;
 pub use self::protection::ProtectedFrom;
-use self::protection::Protection;
-use super::entry::{CompactEntry, Entry, UnwrittenBytes};
+use self::protection::TaskHolds;
+use super::entry::{CompactEntry, Entry, TotalUnwrittenBytes};
 use crate::blocks::files::path_in;
 use crate::lookup::url_filter::UrlFilter;
 use crate::recovery::newer_tasks::NewerTask;
@@ -40,7 +40,7 @@ pub(super) struct Catalog {
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
-    protected: BTreeMap<TaskId, Protection>,
+    protected: BTreeMap<TaskId, TaskHolds>,
     used_bytes: u64,
     protected_bytes: u64,
     /// The evictable tasks. `large` is the subset that each exceed the quota on their own.
@@ -48,7 +48,7 @@ pub(super) struct Catalog {
     large: LruOrder,
     evicted: EvictedSpares,
     quota: u64,
-    unwritten: Arc<UnwrittenBytes>,
+    unwritten: Arc<TotalUnwrittenBytes>,
     /// Streams whose length was unknown when they came.
     streams: BTreeSet<TaskId>,
     /// Tasks that were read since files were last closed, and how often.
@@ -69,7 +69,7 @@ struct CatalogEntry {
 impl Compact for CatalogEntry {
     type Compacted = (CompactEntry, EvictionClass);
     /// The cache's folder, and the total that its entries update.
-    type Shared = (PathBuf, Arc<UnwrittenBytes>);
+    type Shared = (PathBuf, Arc<TotalUnwrittenBytes>);
 
     fn expand(
         task: TaskId,
@@ -198,7 +198,7 @@ impl Catalog {
     /// Inserts a new version that has no reservation yet. `make` receives a unique generation.
     pub(super) fn enter(
         &mut self,
-        make: impl FnOnce(u64, Arc<UnwrittenBytes>) -> Entry,
+        make: impl FnOnce(u64, Arc<TotalUnwrittenBytes>) -> Entry,
     ) -> Arc<Entry> {
         let entry = Arc::new(make(self.next_generation, Arc::clone(&self.unwritten)));
         entry.set_used_at_ms(self.next_use_ms());
@@ -213,7 +213,7 @@ impl Catalog {
     }
 
     /// Inserts a task loaded from the index.
-    pub(super) fn restore(&mut self, make: impl FnOnce(Arc<UnwrittenBytes>) -> Entry) {
+    pub(super) fn restore(&mut self, make: impl FnOnce(Arc<TotalUnwrittenBytes>) -> Entry) {
         let entry = make(Arc::clone(&self.unwritten));
         self.last_use_ms = self.last_use_ms.max(entry.used_at_ms());
         entry.set_charge(entry.needed_bytes());

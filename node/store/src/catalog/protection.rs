@@ -16,7 +16,7 @@ pub enum ProtectedFrom {
 
 /// The holds of a task that has some.
 #[derive(Default)]
-pub(super) struct Protection {
+pub(super) struct TaskHolds {
     unsaved: u32,
     /// How many of the unsaved holds prevent a removal.
     promises: u32,
@@ -109,9 +109,9 @@ impl Catalog {
         }
     }
 
-    fn protect(&mut self, task: TaskId, change: impl FnOnce(&mut Protection)) {
+    fn protect(&mut self, task: TaskId, change: impl FnOnce(&mut TaskHolds)) {
         if !self.is_protected(task) {
-            self.recount(task, |it| it.protected.insert(task, Protection::default()));
+            self.recount(task, |it| it.protected.insert(task, TaskHolds::default()));
         }
         let protection = self.protected.entry(task).or_default();
         change(protection);

@@ -11,7 +11,7 @@ use dfnode_tracker::TaskId;
 use serde::{Deserialize, Serialize};
 
 use super::verification::CompactVerification;
-use super::{Entry, FileStage, ReservationState, State, UnwrittenBytes, Verification};
+use super::{Entry, FileStage, ReservationState, State, TotalUnwrittenBytes, Verification};
 use crate::record::{Record as _, TaskRecord};
 
 #[derive(Serialize, Deserialize)]
@@ -90,7 +90,7 @@ impl Entry {
         task: TaskId,
         compacted: &CompactEntry,
         path_of: impl FnOnce(u64) -> PathBuf,
-        unwritten: Arc<UnwrittenBytes>,
+        unwritten: Arc<TotalUnwrittenBytes>,
     ) -> Self {
         let record = TaskRecord::from_body(TaskRecord::VERSION, &compacted.record);
         let record = record.expect("this process encoded the record");

@@ -35,19 +35,19 @@ use self::blake3_subtrees::Subtrees;
 pub(super) use self::compact::CompactEntry;
 pub use self::deferred_copy::MAX_FRESH_TIME;
 use self::deferred_copy::UnsyncedCopy;
-use self::outside::Outside;
+use self::outside::OutsideState;
 pub(super) use self::outside::{FileFingerprint, MAX_TWINS, OutsideMode};
-use self::reserved_space::SpaceAccount;
-pub(super) use self::reserved_space::UnwrittenBytes;
+use self::reserved_space::TaskSpaceAccount;
+pub(super) use self::reserved_space::TotalUnwrittenBytes;
 use self::verification::Verification;
-pub(super) use self::verification::{Digests, FileStamp};
+pub(super) use self::verification::{FileStamp, SignedBlockDigests};
 pub(super) use self::write_coalescing::FULL_RUN_BYTES;
 use crate::blocks::progress::WriteFailure;
 use crate::error::{PutError, ReserveError};
 use crate::index::IndexedTask;
 use crate::origin_info::About;
-use crate::outside::Fallback;
-use crate::record::BegunBlock;
+use crate::outside::CopyReason;
+use crate::record::PartialBlock;
 
 #[cfg(test)]
 pub(super) use self::partial_blocks::MAX_BEGUN;
@@ -72,7 +72,7 @@ pub(super) struct Entry {
     pub(super) generation: u64,
     pub(super) path: PathBuf,
     pub(super) opened: watch::Sender<ReservationState>,
-    pub(super) progress: SpaceAccount,
+    pub(super) progress: TaskSpaceAccount,
     used_at_ms: AtomicU64,
     /// Whether space is reserved only for the requested parts.
     is_part: AtomicBool,
@@ -118,7 +118,7 @@ struct State {
     /// Blocks that are being written. Other writers skip them.
     writing: BTreeSet<BlockIndex>,
     /// Blocks whose beginning is in the file.
-    begun: BTreeMap<BlockIndex, BegunBlock>,
+    begun: BTreeMap<BlockIndex, PartialBlock>,
     /// Batches that the index does not have yet, and the number of the first.
     batches: Vec<SignedBatch>,
     first_batch: u64,
@@ -127,7 +127,7 @@ struct State {
     unsynced: bool,
     verification: Verification,
     fresh: Option<Box<UnsyncedCopy>>,
-    outside: Option<Box<Outside>>,
+    outside: Option<Box<OutsideState>>,
     unreserved: Option<Unreserved>,
     subtrees: Option<Box<Subtrees>>,
 }
@@ -188,7 +188,7 @@ impl Entry {
         meta: &Meta,
         mut about: About,
         (generation, path): (u64, PathBuf),
-        unwritten: Arc<UnwrittenBytes>,
+        unwritten: Arc<TotalUnwrittenBytes>,
     ) -> Self {
         about.bound();
         Self {
@@ -197,7 +197,7 @@ impl Entry {
             generation,
             path,
             opened: watch::Sender::new(ReservationState::Pending),
-            progress: SpaceAccount::new(meta, unwritten),
+            progress: TaskSpaceAccount::new(meta, unwritten),
             used_at_ms: AtomicU64::new(0),
             is_part: AtomicBool::new(false),
             state: Mutex::new(State {
@@ -229,7 +229,7 @@ impl Entry {
     pub(super) fn restored(
         indexed: &IndexedTask,
         path: PathBuf,
-        unwritten: Arc<UnwrittenBytes>,
+        unwritten: Arc<TotalUnwrittenBytes>,
     ) -> Self {
         let record = &indexed.record;
         let entry = Self::new(
@@ -317,7 +317,7 @@ impl Entry {
         let unreserved = self.lock().unreserved.take();
         if unreserved.is_some() {
             // The reservation is for somebody who needs the cache file.
-            self.seal(Some(Fallback::SecondCaller));
+            self.seal(Some(CopyReason::SecondCaller));
         }
     }
 

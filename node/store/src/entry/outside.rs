@@ -14,7 +14,7 @@ use tracing::debug;
 use super::{Entry, FileStage, State, Verification};
 use crate::blocks::files::current_path;
 use crate::blocks::progress::Progress;
-use crate::outside::Fallback;
+use crate::outside::CopyReason;
 
 /// The limit on referenced files with the same content.
 /// For a further one, the cache takes a copy, and the share fails if the cache has no room.
@@ -117,7 +117,7 @@ impl OutsideMode {
 }
 
 #[derive(Clone)]
-pub(super) struct Outside {
+pub(super) struct OutsideState {
     /// Empty while an output is parked. Only a reference has more than one.
     pub(super) files: Vec<OutsideFile>,
     pub(super) custody: OutsideMode,
@@ -130,7 +130,7 @@ pub(super) struct Outside {
     /// The partial blocks that were kept while the draft was written.
     pub(super) begun: BTreeMap<BlockIndex, Bytes>,
     /// Why the placing ended early.
-    fallback: Option<Fallback>,
+    fallback: Option<CopyReason>,
     /// Whether the file is a new output that also has all blocks of the task's own file, and no other reader has used
     /// the task's own file.
     has_early_blocks: bool,
@@ -138,7 +138,7 @@ pub(super) struct Outside {
     pub(super) resumable: Option<FileFingerprint>,
 }
 
-impl Outside {
+impl OutsideState {
     fn new(file: File, custody: OutsideMode) -> Self {
         Self {
             files: vec![OutsideFile::new(file)],
@@ -187,7 +187,7 @@ impl Outside {
         }
     }
 
-    fn seal(&mut self, fallback: Option<Fallback>) {
+    fn seal(&mut self, fallback: Option<CopyReason>) {
         self.has_early_blocks &= fallback.is_none();
         if self.is_placing() {
             (self.custody, self.fallback) = (OutsideMode::Sealed, fallback);
@@ -243,7 +243,7 @@ impl Entry {
         let mut state = self.lock();
         let is_free = state.stage == FileStage::Ready && state.outside.is_none();
         if is_free {
-            let mut outside = Outside::new(draft, OutsideMode::Placing);
+            let mut outside = OutsideState::new(draft, OutsideMode::Placing);
             outside.has_early_blocks = true;
             state.outside = Some(Box::new(outside));
         }
@@ -266,7 +266,7 @@ impl Entry {
         let written = self.progress.borrow().written.clone();
         let is_reference = custody.is_reference();
         digests.retain(|block, _| block.0 < count && (is_reference || !written.contains(*block)));
-        let mut outside = Outside::new(file, custody);
+        let mut outside = OutsideState::new(file, custody);
         outside.blocks = digests.keys().copied().collect();
         outside.blocks.subtract(&written);
         outside.digests = digests;
@@ -306,7 +306,7 @@ impl Entry {
     pub(crate) fn rely_on_outside(&self) -> bool {
         let state = &mut *self.lock();
         let is_idle = state.complete && state.pending.is_empty() && !self.progress.is_watched();
-        let is_whole = |it: &&mut Box<Outside>| {
+        let is_whole = |it: &&mut Box<OutsideState>| {
             it.custody == OutsideMode::Referenced
                 || it.custody == OutsideMode::Kept && it.has_early_blocks
         };
@@ -325,7 +325,7 @@ impl Entry {
         })
     }
 
-    pub(crate) fn seal(&self, fallback: Option<Fallback>) {
+    pub(crate) fn seal(&self, fallback: Option<CopyReason>) {
         if let Some(outside) = &mut self.lock().outside {
             outside.seal(fallback);
         }
@@ -350,7 +350,7 @@ impl Entry {
 
     /// Replaces the sealed draft's descriptor with `output`, if that is the same file. Returns the old descriptor, and
     /// why the placing ended early. Blocks briefly.
-    pub(crate) fn keep_outside(&self, output: File) -> Option<(Arc<File>, Option<Fallback>)> {
+    pub(crate) fn keep_outside(&self, output: File) -> Option<(Arc<File>, Option<CopyReason>)> {
         if self.outside_file()?.metadata().ok()?.ino() != output.metadata().ok()?.ino() {
             return None;
         }
@@ -387,7 +387,7 @@ impl Entry {
         };
         let was_there = outside.forget(block) || outside.placed.contains(block);
         if was_there {
-            outside.seal(Some(Fallback::Unfinished));
+            outside.seal(Some(CopyReason::Unfinished));
             self.advance_epoch();
         }
         if let Some(digest) = digest.filter(|_| outside.is_placing()) {
@@ -416,13 +416,13 @@ impl Entry {
         };
         let written = run.write_to(&file);
         let state = &mut *self.lock();
-        let is_open = |it: &&mut Box<Outside>| {
+        let is_open = |it: &&mut Box<OutsideState>| {
             it.is_placing() && it.file().is_some_and(|it| Arc::ptr_eq(it, &file))
         };
         let outside = state.outside.as_mut().filter(is_open)?;
         if let Err(error) = written {
             debug!(task = %self.task, %error, "cannot write to an output; writing to the cache");
-            outside.seal(Some(Fallback::Unsuitable));
+            outside.seal(Some(CopyReason::Unsuitable));
             return None;
         }
         for (block, bytes) in &run.blocks {
@@ -447,7 +447,7 @@ impl Entry {
         };
         outside.release();
         outside.forget(block);
-        outside.seal(Some(Fallback::Unsuitable));
+        outside.seal(Some(CopyReason::Unsuitable));
         // Only the draft's caller has seen the block. Other readers need not start over.
         if outside.placed.contains(block) {
             self.advance_epoch();

@@ -12,7 +12,7 @@ use dfnode_tracker::BlockIndex;
 use tracing::debug;
 
 use super::{Entry, FileStage, FileStamp, State};
-use crate::record::BegunBlock;
+use crate::record::PartialBlock;
 
 /// The limit on partial blocks per task. It exceeds the number of a node's concurrent reads from one source.
 pub(crate) const MAX_BEGUN: usize = 64;
@@ -41,7 +41,7 @@ impl Entry {
                 if state.begun.len() >= MAX_BEGUN {
                     state.begun.pop_first();
                 }
-                state.begun.insert(block, BegunBlock::of(block, bytes));
+                state.begun.insert(block, PartialBlock::of(block, bytes));
             }
             Ok(_) => {}
             Err(error) => {
@@ -94,7 +94,7 @@ impl Entry {
         };
         let range = start..start + u64::from(begun.bytes);
         let bytes = self.read_range(&range, true).ok().flatten();
-        let bytes = bytes.filter(|bytes| begun == BegunBlock::of(block, bytes));
+        let bytes = bytes.filter(|bytes| begun == PartialBlock::of(block, bytes));
         if bytes.is_none() {
             debug!(task = %self.task, %block, "the beginning of a block has changed on disk");
             forget(&mut self.lock(), &begun);
@@ -104,7 +104,7 @@ impl Entry {
 }
 
 /// Drops a damaged partial block unless it has been rewritten meanwhile.
-fn forget(state: &mut State, wrong: &BegunBlock) {
+fn forget(state: &mut State, wrong: &PartialBlock) {
     let block = BlockIndex(wrong.block);
     if state.begun.get(&block) == Some(wrong) {
         state.begun.remove(&block);

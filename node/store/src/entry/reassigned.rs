@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dfnode_tracker::{SignedBatch, TaskId};
 
-use super::{Entry, FileStage, ReservationState, UnwrittenBytes, count};
+use super::{Entry, FileStage, ReservationState, TotalUnwrittenBytes, count};
 use crate::blocks::files::unlink;
 
 impl Entry {
@@ -36,7 +36,7 @@ impl Entry {
         &self,
         task: TaskId,
         place: (u64, PathBuf),
-        unwritten: Arc<UnwrittenBytes>,
+        unwritten: Arc<TotalUnwrittenBytes>,
         batches: Vec<SignedBatch>,
     ) -> Self {
         let entry = Self::new(task, &self.meta(), self.about(), place, unwritten);

@@ -10,18 +10,18 @@ use crate::blocks::progress::Progress;
 
 /// Reserved but unwritten bytes, summed over all tasks of a store.
 #[derive(Debug, Default)]
-pub(crate) struct UnwrittenBytes(AtomicU64);
+pub(crate) struct TotalUnwrittenBytes(AtomicU64);
 
-impl UnwrittenBytes {
+impl TotalUnwrittenBytes {
     pub(crate) fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// One task's progress and reservation. Every change to either updates [`UnwrittenBytes`].
-pub(crate) struct SpaceAccount {
+/// One task's progress and reservation. Every change to either updates [`TotalUnwrittenBytes`].
+pub(crate) struct TaskSpaceAccount {
     progress: watch::Sender<Progress>,
-    total: Arc<UnwrittenBytes>,
+    total: Arc<TotalUnwrittenBytes>,
     counted: Mutex<CountedBytes>,
 }
 
@@ -33,8 +33,8 @@ struct CountedBytes {
     unwritten: u64,
 }
 
-impl SpaceAccount {
-    pub(super) fn new(meta: &Meta, total: Arc<UnwrittenBytes>) -> Self {
+impl TaskSpaceAccount {
+    pub(super) fn new(meta: &Meta, total: Arc<TotalUnwrittenBytes>) -> Self {
         Self {
             progress: watch::Sender::new(Progress::new(meta)),
             total,

@@ -5,7 +5,7 @@ use dfnode_tracker::{BlockSet, SignedBatch};
 use super::deferred_copy::is_small;
 use super::{Entry, FileStage};
 use crate::index::TaskChange;
-use crate::record::{BegunRecord, TaskRecord};
+use crate::record::{PartialBlocksRecord, TaskRecord};
 
 /// The state of a task to commit.
 pub(crate) struct Snapshot {
@@ -45,7 +45,7 @@ impl Entry {
             meta: state.meta.clone(),
             about: state.about.clone(),
         };
-        let begun = BegunRecord {
+        let begun = PartialBlocksRecord {
             generation: self.generation,
             blocks: state.begun.values().cloned().collect(),
         };
@@ -85,7 +85,7 @@ impl Entry {
                 BlockSet::new()
             },
             spare_uses: None,
-            begun: BegunRecord {
+            begun: PartialBlocksRecord {
                 generation,
                 blocks: Vec::new(),
             },

@@ -42,9 +42,9 @@ const MAX_SMALL_VERIFICATION_AGE: Duration = Duration::from_secs(20);
 /// The signed digests of a task's blocks. If signers disagree, any digest is accepted, because the tracker has already
 /// decided which bytes to keep.
 #[derive(Debug, Default)]
-pub(crate) struct Digests(BTreeMap<BlockIndex, Vec<BlockDigest>>);
+pub(crate) struct SignedBlockDigests(BTreeMap<BlockIndex, Vec<BlockDigest>>);
 
-impl Digests {
+impl SignedBlockDigests {
     pub(crate) fn of(batches: &[SignedBatch]) -> Self {
         let mut digests: BTreeMap<BlockIndex, Vec<BlockDigest>> = BTreeMap::new();
         for batch in batches {
@@ -128,7 +128,7 @@ pub(crate) struct Verification {
     writing: Option<FileStamp>,
     /// Counts finished writes, so that a stamp check can detect a concurrent one.
     writes: u64,
-    digests: Option<Arc<Digests>>,
+    digests: Option<Arc<SignedBlockDigests>>,
 }
 
 /// A [`Verification`] while no write is in progress.
@@ -288,7 +288,7 @@ impl Entry {
     }
 
     /// Returns the cached digests.
-    pub(crate) fn digests(&self) -> Option<Arc<Digests>> {
+    pub(crate) fn digests(&self) -> Option<Arc<SignedBlockDigests>> {
         self.lock().verification.digests.clone()
     }
 
@@ -296,7 +296,7 @@ impl Entry {
     pub(crate) fn load_digests<E>(
         &self,
         load: impl Fn() -> Result<Vec<SignedBatch>, E>,
-    ) -> Result<Arc<Digests>, E> {
+    ) -> Result<Arc<SignedBlockDigests>, E> {
         let (mut stored, mut state) = loop {
             let first_batch = self.lock().first_batch;
             let (stored, state) = (load()?, self.lock());
@@ -306,7 +306,7 @@ impl Entry {
             }
         };
         stored.extend(state.batches.iter().cloned());
-        let digests = Arc::new(Digests::of(&stored));
+        let digests = Arc::new(SignedBlockDigests::of(&stored));
         state.verification.digests = Some(Arc::clone(&digests));
         Ok(digests)
     }
@@ -315,7 +315,7 @@ impl Entry {
     pub(crate) fn verify(
         &self,
         block: BlockIndex,
-        digests: &Digests,
+        digests: &SignedBlockDigests,
         round: u64,
     ) -> Result<bool, ReadError> {
         let BlockLocation::File { range, exact, .. } = self.locate(block) else {

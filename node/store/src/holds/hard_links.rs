@@ -9,7 +9,7 @@ use std::path::Path;
 use dfnode_tracker::{TaskId, VersionId};
 
 use super::make_durable::is_whole;
-use super::{HoldError, HoldLocation};
+use super::{AllowedContentLocation, HoldError};
 use crate::Store;
 use crate::entry::FileStamp;
 
@@ -48,7 +48,7 @@ impl Store {
         let entry = entry.ok_or(HoldError::Missing(task))?;
         let link = || {
             inner.drop_damaged(&entry)?;
-            if !is_whole(&entry, HoldLocation::OwnCopy) {
+            if !is_whole(&entry, AllowedContentLocation::OwnCopy) {
                 return Err(HoldError::Missing(task));
             }
             // Only the folder's mode keeps the host's users from a linked file.

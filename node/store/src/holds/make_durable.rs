@@ -14,10 +14,10 @@ use dfnode_tracker::TaskId;
 use rustix::io::Errno;
 use tracing::warn;
 
-use super::{HoldError, HoldLocation};
+use super::{AllowedContentLocation, HoldError};
 use crate::blocks::files::is_unusable;
 use crate::entry::{Entry, OutsideMode};
-use crate::in_memory_files::DiskAllowance;
+use crate::in_memory_files::SpillPolicy;
 use crate::index::Changes;
 use crate::inner::Inner;
 use crate::outside::saved_path;
@@ -31,7 +31,7 @@ const MAX_LOOKED_FOR: usize = 1000;
 #[doc(hidden)]
 impl Store {
     /// Whether all of a task lies where `how` allows. It may not be synced yet.
-    pub fn has_whole(&self, task: TaskId, how: HoldLocation) -> bool {
+    pub fn has_whole(&self, task: TaskId, how: AllowedContentLocation) -> bool {
         let catalog = self.inner().catalog();
         catalog.is_secured(task) || catalog.peek(task, |entry| is_whole(entry, how)) == Some(true)
     }
@@ -42,7 +42,11 @@ impl Store {
     /// # Errors
     /// See [`HoldError`]. A task that is missing or finds no room does not keep the others from being secured.
     #[dfnode_base::compiled_once]
-    pub async fn secure(&self, tasks: &[TaskId], how: HoldLocation) -> Result<(), HoldError> {
+    pub async fn secure(
+        &self,
+        tasks: &[TaskId],
+        how: AllowedContentLocation,
+    ) -> Result<(), HoldError> {
         let (mut tasks, mut outcome) = (tasks.to_vec(), Ok(()));
         if tasks.len() <= MAX_LOOKED_FOR {
             let look = move |inner: &Inner| {
@@ -90,7 +94,7 @@ impl Store {
             let entry = inner.entry(task).ok_or(HoldError::Missing(task))?;
             let verified = inner.drop_damaged(&entry);
             entry.close_idle();
-            Ok(verified.is_ok() && is_whole(&entry, HoldLocation::OwnCopy))
+            Ok(verified.is_ok() && is_whole(&entry, AllowedContentLocation::OwnCopy))
         };
         self.blocking(verify).await.unwrap_or(false)
     }
@@ -108,7 +112,7 @@ impl Store {
                     .filter(is_trusted)
                 {
                     if inner.drop_damaged(&entry).is_err()
-                        || !is_whole(&entry, HoldLocation::OwnCopy)
+                        || !is_whole(&entry, AllowedContentLocation::OwnCopy)
                     {
                         inner.catalog().set_secured(entry.task, false);
                     }
@@ -122,12 +126,16 @@ impl Store {
         }
     }
 
-    async fn whole_entry(&self, task: TaskId, how: HoldLocation) -> Result<Arc<Entry>, HoldError> {
+    async fn whole_entry(
+        &self,
+        task: TaskId,
+        how: AllowedContentLocation,
+    ) -> Result<Arc<Entry>, HoldError> {
         let entry = self.inner().entry(task).filter(|it| it.is_complete());
         let entry = entry.ok_or(HoldError::Missing(task))?;
         if entry.is_loose() {
             let (store, _in_use) = (self.clone(), self.pin(task));
-            let settled = spawn_blocking(move || store.settle(task, DiskAllowance::Any)).await;
+            let settled = spawn_blocking(move || store.settle(task, SpillPolicy::Any)).await;
             if !settled.unwrap_or(false) {
                 return Err(HoldError::NoRoom);
             }
@@ -146,7 +154,8 @@ impl Store {
             // Its last blocks may wait for a writer.
             self.try_flush().await?;
         }
-        let must_copy = |it: OutsideMode| how == HoldLocation::OwnCopy || !it.is_reference();
+        let must_copy =
+            |it: OutsideMode| how == AllowedContentLocation::OwnCopy || !it.is_reference();
         if entry.custody().is_some_and(must_copy) && !self.copy_outside(task).await {
             return Err(HoldError::NoRoom);
         }
@@ -181,9 +190,9 @@ impl Store {
     }
 }
 
-pub(super) fn is_whole(entry: &Entry, how: HoldLocation) -> bool {
-    let may_refer =
-        how == HoldLocation::MayRefer && entry.custody().is_some_and(OutsideMode::is_reference);
+pub(super) fn is_whole(entry: &Entry, how: AllowedContentLocation) -> bool {
+    let may_refer = how == AllowedContentLocation::MayRefer
+        && entry.custody().is_some_and(OutsideMode::is_reference);
     let progress = if may_refer {
         entry.held()
     } else {
@@ -294,7 +303,9 @@ impl Inner {
         let _no_hold_ends = self.holds.changing();
         let (mut changes, mut listed) = (Changes::default(), Vec::new());
         for entry in entries {
-            if is_whole(entry, HoldLocation::MayRefer) && self.catalog().is_held(entry.task) {
+            if is_whole(entry, AllowedContentLocation::MayRefer)
+                && self.catalog().is_held(entry.task)
+            {
                 changes.removed.push(entry.task);
                 changes.tasks.push(entry.spare_row(self.batches(entry)?));
                 listed.push(entry);
@@ -316,7 +327,7 @@ impl Inner {
     fn note_secured(&self, entry: &Entry) {
         let mut catalog = self.catalog();
         let is_current = catalog.peek(entry.task, |it| it.generation) == Some(entry.generation);
-        if is_current && is_whole(entry, HoldLocation::OwnCopy) {
+        if is_current && is_whole(entry, AllowedContentLocation::OwnCopy) {
             catalog.set_secured(entry.task, true);
         }
     }

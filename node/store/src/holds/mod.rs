@@ -71,7 +71,7 @@ pub enum HoldKind {
 
 /// Where held content may lie. A caller's output never counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HoldLocation {
+pub enum AllowedContentLocation {
     /// Only in the cache.
     OwnCopy,
     /// In a referenced file too.

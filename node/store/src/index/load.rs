@@ -10,13 +10,13 @@ use tracing::warn;
 
 use super::database::Database;
 use super::{BATCHES, BEGUN, HAVE, IndexError, IndexedTask, LoadedIndex, SPARE_COPIES, TASKS};
-use crate::record::{BegunBlock, BegunRecord, Record, TaskRecord, Unreadable, unframe};
+use crate::record::{PartialBlock, PartialBlocksRecord, Record, TaskRecord, Unreadable, unframe};
 
 pub(super) fn load(database: &Database) -> Result<LoadedIndex, IndexError> {
     let transaction = database.begin_read()?;
     let have = transaction.open_table(HAVE)?;
     let signed = transaction.open_table(BATCHES)?;
-    let mut begun = load_optional::<BegunRecord>(&transaction, BEGUN)?;
+    let mut begun = load_optional::<PartialBlocksRecord>(&transaction, BEGUN)?;
     let mut loaded = LoadedIndex {
         spare_copies: load_optional(&transaction, SPARE_COPIES)?,
         ..LoadedIndex::default()
@@ -70,12 +70,12 @@ fn load_optional<R: Record>(
 
 impl IndexedTask {
     /// Returns the partial blocks that belong to this task's file, fit its layout and are not yet complete.
-    fn valid_partial_blocks(&self, begun: BegunRecord) -> Vec<BegunBlock> {
+    fn valid_partial_blocks(&self, begun: PartialBlocksRecord) -> Vec<PartialBlock> {
         if begun.generation != self.record.generation {
             return Vec::new();
         }
         let layout = self.record.meta.layout;
-        let fits = |begun: &BegunBlock| {
+        let fits = |begun: &PartialBlock| {
             let block = BlockIndex(begun.block);
             let range = layout.range_of(block);
             !self.have.contains(block) && u64::from(begun.bytes) <= range.end - range.start

@@ -21,8 +21,10 @@ use tracing::warn;
 use self::database::Database;
 pub(super) use self::load::indexed;
 use self::load::load;
-use super::record::{BegunBlock, BegunRecord, SpareCopyRecord, TaskRecord, frame, unframe};
-use crate::recovery::startup_tasks::Backlog;
+use super::record::{
+    PartialBlock, PartialBlocksRecord, SpareCopyRecord, TaskRecord, frame, unframe,
+};
+use crate::recovery::startup_tasks::EncodedTaskStack;
 
 const INDEX_FILE: &str = "index.redb";
 /// A damaged index is kept under this name for diagnosis.
@@ -70,7 +72,7 @@ pub(super) struct IndexedTask {
     pub(super) task: TaskId,
     pub(super) record: TaskRecord,
     pub(super) have: BlockSet,
-    pub(super) begun: Vec<BegunBlock>,
+    pub(super) begun: Vec<PartialBlock>,
     pub(super) batches: Vec<SignedBatch>,
     /// The number that the next batch gets.
     pub(super) next_batch: u64,
@@ -79,7 +81,7 @@ pub(super) struct IndexedTask {
 /// The contents of the index when it is opened.
 #[derive(Default)]
 pub(super) struct LoadedIndex {
-    pub(super) tasks: Backlog,
+    pub(super) tasks: EncodedTaskStack,
     /// Tasks that a newer release stored, in records that this one cannot read.
     pub(super) newer: Vec<TaskId>,
     /// Tasks with damaged or orphaned records.
@@ -99,7 +101,7 @@ pub(super) struct TaskChange {
     pub(super) task: TaskId,
     pub(super) record: TaskRecord,
     pub(super) have: BlockSet,
-    pub(super) begun: BegunRecord,
+    pub(super) begun: PartialBlocksRecord,
     /// How often this host has used the task, if that is a spare copy.
     pub(super) spare_uses: Option<u8>,
     /// The number of the first of `batches`.

@@ -15,7 +15,7 @@ pub struct LocatedVersion {
     /// When the source last named it, by the [store's clock](Store::clock).
     pub validated_at_ms: u64,
     /// What kind of place it has.
-    pub location: Location,
+    pub location: LocationKind,
     /// The task that has its bytes.
     pub holder: TaskId,
     /// Its bytes in that task.
@@ -24,7 +24,7 @@ pub struct LocatedVersion {
 
 /// The kinds of places of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Location {
+pub enum LocationKind {
     /// Its own task.
     Own,
     /// The task of its [version](version_id), because another version has taken its place.
@@ -36,10 +36,10 @@ pub enum Location {
 impl LocatedVersion {
     /// The pack that has it, unless it is a task of its own.
     pub fn pack(&self) -> Option<TaskId> {
-        (self.location == Location::InPack).then_some(self.holder)
+        (self.location == LocationKind::InPack).then_some(self.holder)
     }
 
-    fn of_task(stored: &TaskSummary, location: Location) -> Option<Self> {
+    fn of_task(stored: &TaskSummary, location: LocationKind) -> Option<Self> {
         let length = stored.meta.layout.length().filter(|_| stored.is_whole())?;
         Some(Self {
             version: stored.meta.version,
@@ -54,7 +54,7 @@ impl LocatedVersion {
         Self {
             version: found.row().version(),
             validated_at_ms: found.table.listed_at_ms,
-            location: Location::InPack,
+            location: LocationKind::InPack,
             holder: found.pack,
             range: found.range(),
         }
@@ -72,12 +72,12 @@ impl Store {
                 .as_ref()
                 .map(LocatedVersion::of_pack)
         };
-        let own = as_task(file, Location::Own);
+        let own = as_task(file, LocationKind::Own);
         if let Some(version) = version {
             let is_it = |it: &LocatedVersion| it.version == version;
             return own
                 .filter(is_it)
-                .or_else(|| as_task(version_id(file, version), Location::Aside).filter(is_it))
+                .or_else(|| as_task(version_id(file, version), LocationKind::Aside).filter(is_it))
                 .or_else(|| in_pack().filter(is_it));
         }
         let age = |it: &LocatedVersion| self.clock().age_of(it.validated_at_ms);

@@ -6,7 +6,7 @@ use crate::{About, WriteFailure};
 
 /// A task that enters the store whole, without a download.
 #[derive(Debug)]
-pub struct NewTask {
+pub struct ImportedTask {
     /// The task's id.
     pub task: TaskId,
     /// Its version.

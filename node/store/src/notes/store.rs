@@ -47,7 +47,7 @@ pub struct NoteStore {
     /// One for each accepted cluster key, the current one first.
     keys: Vec<[u8; 32]>,
     /// Read at the first use.
-    pages: OnceLock<Mutex<NotesByOrigin>>,
+    pages: OnceLock<Mutex<NotesByRole>>,
     changed: Notify,
     erased: Notify,
     /// Held while the file is written.
@@ -56,7 +56,7 @@ pub struct NoteStore {
 }
 
 #[derive(Debug, Default)]
-struct NotesByOrigin {
+struct NotesByRole {
     own: BTreeMap<Id, Entry>,
     kept: BTreeMap<Id, Entry>,
     /// By their ids and jobs. The cluster's record stores and bounds these.
@@ -80,7 +80,7 @@ impl JobNote {
     }
 }
 
-impl NotesByOrigin {
+impl NotesByRole {
     fn of_job(&self, id: Id) -> Option<&Entry> {
         let all = self.carried.range((id, 0)..=(id, u32::MAX));
         all.map(|(_, entry)| entry).max_by_key(|it| it.rank())
@@ -198,7 +198,7 @@ impl NoteStore {
     }
 
     /// An empty note takes back what its name has said, which no restart may undo.
-    fn notice_erasure(&self, pages: &mut NotesByOrigin, id: &Id, entry: &Entry) {
+    fn notice_erasure(&self, pages: &mut NotesByRole, id: &Id, entry: &Entry) {
         let mut had = pages.own.get(id).into_iter().chain(pages.kept.get(id));
         if entry.text.is_empty() && had.any(|had| !had.text.is_empty()) {
             pages.has_erased = true;
@@ -381,28 +381,28 @@ impl NoteStore {
         file.sync_all()
     }
 
-    fn change(&self, change: impl FnOnce(&mut NotesByOrigin)) {
+    fn change(&self, change: impl FnOnce(&mut NotesByRole)) {
         let mut pages = self.lock();
         change(&mut pages);
         pages.is_changed = true;
         self.changed.notify_one();
     }
 
-    fn lock(&self) -> MutexGuard<'_, NotesByOrigin> {
+    fn lock(&self) -> MutexGuard<'_, NotesByRole> {
         let pages = self.pages.get_or_init(|| {
             Mutex::new(self.load().unwrap_or_else(|error| {
                 if error.kind() != io::ErrorKind::NotFound {
                     warn!(file = %self.file.display(), %error, "cannot read the responses that were saved for outages; starting without them");
                 }
-                NotesByOrigin::default()
+                NotesByRole::default()
             }))
         });
         pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn load(&self) -> io::Result<NotesByOrigin> {
+    fn load(&self) -> io::Result<NotesByRole> {
         let text = private_file::read(&self.file, MAX_FILE_BYTES)?;
-        let mut pages = NotesByOrigin::default();
+        let mut pages = NotesByRole::default();
         for entry in serde_json::from_str::<Vec<Entry>>(&text)? {
             let Some(name) = from_hex(&entry.name) else {
                 continue;

@@ -3,7 +3,7 @@
 /// Why an output is not written once, or not all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Fallback {
+pub enum CopyReason {
     /// The node is set to keep its own copy.
     Disabled,
     /// The cache has much of the file already.
@@ -24,7 +24,7 @@ pub enum Fallback {
     Unfinished,
 }
 
-impl Fallback {
+impl CopyReason {
     /// The label in metrics.
     pub const fn label(self) -> &'static str {
         match self {

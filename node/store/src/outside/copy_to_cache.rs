@@ -8,8 +8,8 @@ use dfnode_tracker::{BlockIndex, Meta, TaskId, VersionId};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::DraftPermit;
-use super::copy_reasons::Fallback;
-use crate::blocks::writer::{Part, WriteJob};
+use super::copy_reasons::CopyReason;
+use crate::blocks::writer::{BlockPart, WriteJob};
 use crate::entry::Entry;
 use crate::inner::Inner;
 use crate::{Progress, Store};
@@ -26,7 +26,7 @@ const MAX_CACHED_SHARE: u64 = 4;
 /// A caller that reads a task's file by descriptor. Blocks go into a draft only while its caller is the only one,
 /// or the task has no reservation.
 #[derive(Debug)]
-pub struct Reader {
+pub struct DescriptorReaderGuard {
     store: Store,
     task: TaskId,
     recalling: Option<JoinHandle<()>>,
@@ -64,15 +64,15 @@ impl Store {
 
     /// Counts a reader of `task`, which need not be in the store yet.
     #[doc(hidden)]
-    pub fn reader(&self, task: TaskId) -> Reader {
+    pub fn reader(&self, task: TaskId) -> DescriptorReaderGuard {
         let mut lists = self.inner().outside.lock();
         *lists.readers.entry(task).or_default() += 1;
         if let Some(entry) = lists.entries.get(&task)
             && !entry.is_unreserved()
         {
-            entry.seal(Some(Fallback::SecondCaller));
+            entry.seal(Some(CopyReason::SecondCaller));
         }
-        Reader {
+        DescriptorReaderGuard {
             store: self.clone(),
             task,
             recalling: None,
@@ -100,7 +100,7 @@ impl Store {
                         continue;
                     };
                     if entry.queue_recalled(block, bytes) {
-                        let (entry, part) = (Arc::clone(&entry), Part::Whole);
+                        let (entry, part) = (Arc::clone(&entry), BlockPart::Whole);
                         inner.queue.count_waiting(length, 0);
                         inner.queue.push([WriteJob { entry, block, part }]);
                     }
@@ -123,7 +123,7 @@ impl Inner {
     }
 }
 
-impl Reader {
+impl DescriptorReaderGuard {
     /// Whether this reader is the one whose draft an [unreserved](Store::is_unreserved) task gets. That holds only once.
     pub fn claim_draft(&self) -> bool {
         self.store
@@ -135,21 +135,21 @@ impl Reader {
     /// Lets this reader offer a draft. Call it only for a caller that may read all of the version.
     ///
     /// Returns `None` for a small file that has room in the cache, and one of unknown length.
-    pub fn invite(&self, meta: &Meta, is_enabled: bool) -> Option<Result<DraftPermit, Fallback>> {
+    pub fn invite(&self, meta: &Meta, is_enabled: bool) -> Option<Result<DraftPermit, CopyReason>> {
         let entry = self.store.inner().entry(self.task);
         let needs_draft = entry.is_some_and(|it| it.awaits_draft() || it.resumable().is_some());
         (meta.layout.length()? >= MIN_OUTPUT_BYTES || needs_draft).then(|| {
-            is_enabled.then_some(()).ok_or(Fallback::Disabled)?;
+            is_enabled.then_some(()).ok_or(CopyReason::Disabled)?;
             self.invitation(meta.version)
         })
     }
 
-    pub(crate) fn invitation(&self, version: VersionId) -> Result<DraftPermit, Fallback> {
+    pub(crate) fn invitation(&self, version: VersionId) -> Result<DraftPermit, CopyReason> {
         let inner = Arc::clone(self.store.inner());
         let entry = inner.version(self.task, version);
-        let entry = entry.ok_or(Fallback::Unfinished)?;
+        let entry = entry.ok_or(CopyReason::Unfinished)?;
         if !inner.takes_draft(&entry) {
-            return Err(Fallback::Cached);
+            return Err(CopyReason::Cached);
         }
         Ok(DraftPermit { inner, entry })
     }
@@ -176,7 +176,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for DescriptorReaderGuard {
     fn drop(&mut self) {
         if let Some(work) = &self.recalling {
             work.abort();

@@ -13,12 +13,12 @@ use dfnode_base::limits::Limiter;
 use dfnode_tracker::{BlockDigest, BlockIndex, Digest, Layout, Meta, SignedBatch, TaskId};
 use rustix::fs::{FileType, OFlags, fcntl_getfl};
 
-use super::{Descriptor, HashedFile, saved_path};
+use super::{HashedFile, UntrustedFd, saved_path};
 use crate::blocks::files::read_range;
 use crate::entry::{Entry, FileFingerprint, OutsideMode};
 use crate::inner::Inner;
 use crate::whole_digest::Algorithm;
-use crate::{NewTask, Store, StoredTask};
+use crate::{ImportedTask, Store, StoredTask};
 
 /// Bytes that are compared in one turn of a blocking thread.
 const SLICE_BYTES: u32 = 8 * 1024 * 1024;
@@ -125,7 +125,7 @@ impl Store {
     ///
     /// # Errors
     /// See [`Refusal`].
-    pub fn examine_output(&self, file: Descriptor) -> Result<File, Refusal> {
+    pub fn examine_output(&self, file: UntrustedFd) -> Result<File, Refusal> {
         // A descriptor for writing would keep the file from being executed.
         let is_fit = fcntl_getfl(&file)
             .is_ok_and(|it| !it.intersects(OFlags::RWMODE | OFlags::PATH))
@@ -227,7 +227,7 @@ impl Store {
     /// See [`Refusal`].
     pub fn add_output(
         &self,
-        NewTask { task, meta, about }: NewTask,
+        ImportedTask { task, meta, about }: ImportedTask,
         DigestedFile(file): DigestedFile,
         signer: dfnode_gossip::PeerId,
         sign: impl Fn(&[u8]) -> [u8; 64],

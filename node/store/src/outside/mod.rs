@@ -2,9 +2,9 @@
 //!
 //! The file's owner may change it at any time. The store therefore compares each block with its digest whenever it reads
 //! one, and gives the descriptor to nobody. Readers by descriptor get the task's own file, and
-//! [`crate::Progress`] lists only the blocks in that. A [`Reader`] *recalls* the others: it copies them there.
+//! [`crate::Progress`] lists only the blocks in that. A [`DescriptorReaderGuard`] *recalls* the others: it copies them there.
 //!
-//! The file is a caller's output. The store writes it while it is a draft ([`Placement`]), and then only reads.
+//! The file is a caller's output. The store writes it while it is a draft ([`PendingDraft`]), and then only reads.
 //! A caller may also bring an output or a draft that it has already (`file_import.rs`).
 //! Or the file is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
@@ -24,17 +24,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub use dfnode_base::descriptor::Descriptor;
+pub use dfnode_base::descriptor::UntrustedFd;
 use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
-pub use self::copy_reasons::Fallback;
-pub use self::copy_to_cache::Reader;
+pub use self::copy_reasons::CopyReason;
+pub use self::copy_to_cache::DescriptorReaderGuard;
 pub use self::file_import::{DigestedFile, MatchedFile, Refusal};
-pub use self::reference::{HashedFile, OfferError, ShareName};
+pub use self::reference::{HashedFile, OfferError, ShareTaskIdentity};
 pub use self::sparse_safety::fill_holes;
-pub use self::write_to_draft::{DraftPermit, Placement, is_local};
+pub use self::write_to_draft::{DraftPermit, PendingDraft, is_local};
 use crate::entry::{Entry, OutsideMode};
 
 /// The limit on outputs. Each is looked at every second, and its digests stay in memory.
@@ -71,7 +71,7 @@ pub(crate) struct OutsideTasks {
 #[derive(Default)]
 struct Lists {
     entries: BTreeMap<TaskId, Arc<Entry>>,
-    /// The number of [`Reader`]s of every task that has one.
+    /// The number of [`DescriptorReaderGuard`]s of every task that has one.
     readers: BTreeMap<TaskId, usize>,
 }
 

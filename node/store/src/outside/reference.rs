@@ -51,12 +51,12 @@ pub struct HashedFile {
     digest: Digest,
     pub(super) layout: Layout,
     blocks: Vec<BlockDigest>,
-    share: Option<Box<ShareName>>,
+    share: Option<Box<ShareTaskIdentity>>,
 }
 
 /// The task that a shared file becomes, instead of the one that its digest names.
 #[derive(Debug, Clone)]
-pub struct ShareName {
+pub struct ShareTaskIdentity {
     /// Its id.
     pub task: TaskId,
     /// Its only version.
@@ -133,7 +133,7 @@ impl HashedFile {
 
     /// Makes it the content of a share.
     #[must_use]
-    pub fn shared_as(mut self, name: ShareName) -> Self {
+    pub fn shared_as(mut self, name: ShareTaskIdentity) -> Self {
         self.share = Some(Box::new(name));
         self
     }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use dfnode_base::descriptor::{Descriptor, is_on_fuse, run_aside};
+use dfnode_base::descriptor::{UntrustedFd, is_on_fuse, run_aside};
 use dfnode_base::private_file::write_in_place;
 use dfnode_tracker::TaskId;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
@@ -25,7 +25,7 @@ use tracing::{debug, info, warn};
 use super::path_check::{Identity, may_be_planted};
 use crate::blocks::files::{current_path, own_path, unlink};
 use crate::containerd::layout::finished_path;
-use crate::entry::{Digests, Entry, MAX_TWINS, OutsideMode};
+use crate::entry::{Entry, MAX_TWINS, OutsideMode, SignedBlockDigests};
 use crate::index::IndexedTask;
 use crate::inner::Inner;
 
@@ -230,7 +230,11 @@ pub(crate) fn restore(inner: &Inner, found: &mut IndexedTask) -> bool {
         match opened {
             Ok(file) if entry.has_outside() => _ = entry.add_twin(file, true, false),
             Ok(file) => {
-                _ = entry.adopt_outside(file, Digests::of(&found.batches).undisputed(), custody);
+                _ = entry.adopt_outside(
+                    file,
+                    SignedBlockDigests::of(&found.batches).undisputed(),
+                    custody,
+                );
             }
             Err(error) => failure = Some(error),
         }
@@ -314,7 +318,7 @@ fn in_time<T: Send + 'static>(
     open: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (send, opened) = mpsc::sync_channel(1);
-    if !Descriptor::is_welcome() {
+    if !UntrustedFd::is_welcome() {
         return Err(io::ErrorKind::TimedOut.into());
     }
     run_aside(move || drop(send.send(open())));

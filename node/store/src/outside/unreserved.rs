@@ -19,10 +19,10 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::copy_to_cache::MIN_LARGE_BYTES;
-use crate::blocks::writer::{Part, WriteJob};
+use crate::blocks::writer::{BlockPart, WriteJob};
 use crate::entry::{BlockLocation, Entry};
 use crate::inner::Inner;
-use crate::{ReservationNeeds, ReserveError, WriteFailure};
+use crate::{ReservationScope, ReserveError, WriteFailure};
 
 /// A smaller draft is not preallocated, and so cannot be accepted.
 const MIN_DRAFT_BYTES: u64 = 1024 * 1024;
@@ -37,13 +37,13 @@ impl Inner {
     pub(crate) fn admit_for(
         self: &Arc<Self>,
         entry: &Arc<Entry>,
-        wanted: ReservationNeeds,
+        wanted: ReservationScope,
     ) -> Result<(), ReserveError> {
         let length = entry.whole_bytes();
         match wanted {
-            ReservationNeeds::Part(bytes) => return self.admit(entry, Some(bytes)),
-            ReservationNeeds::Output if self.may_get_draft(entry) => {}
-            ReservationNeeds::Output | ReservationNeeds::Whole => return self.admit(entry, None),
+            ReservationScope::Part(bytes) => return self.admit(entry, Some(bytes)),
+            ReservationScope::Output if self.may_get_draft(entry) => {}
+            ReservationScope::Output | ReservationScope::Whole => return self.admit(entry, None),
         }
         // A second copy beyond the quota could take the room of the caller's next output.
         let is_small = length < MIN_LARGE_BYTES && length <= self.limits_for(entry).cache_bytes;
@@ -112,7 +112,7 @@ impl Inner {
         self.queue.push(waiting.into_iter().map(|block| WriteJob {
             entry: Arc::clone(entry),
             block,
-            part: Part::Whole,
+            part: BlockPart::Whole,
         }));
     }
 

@@ -31,9 +31,9 @@ use std::{fmt, io, thread};
 
 use rustix::fs::{OFlags, fcntl_getfl, fstatfs, statfs};
 
-use super::copy_reasons::Fallback;
+use super::copy_reasons::CopyReason;
 use super::copy_to_cache::MIN_LARGE_BYTES;
-use super::{Descriptor, saved_path};
+use super::{UntrustedFd, saved_path};
 use crate::Store;
 use crate::entry::Entry;
 use crate::inner::Inner;
@@ -57,7 +57,7 @@ pub struct DraftPermit {
 
 /// A draft that its caller is waiting for. Unless it is [kept](Self::keep), the cache takes its blocks back.
 #[derive(Debug)]
-pub struct Placement(DraftPermit);
+pub struct PendingDraft(DraftPermit);
 
 impl fmt::Debug for DraftPermit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -86,7 +86,7 @@ impl DraftPermit {
     ///
     /// # Errors
     /// If the draft cannot be used. It is closed untouched.
-    pub fn accept(self, draft: Descriptor) -> Result<Placement, Fallback> {
+    pub fn accept(self, draft: UntrustedFd) -> Result<PendingDraft, CopyReason> {
         let (inner, entry) = (&self.inner, &self.entry);
         let is_supported = statfs(&inner.folder)
             .is_ok_and(|found| FILE_SYSTEMS.contains(&i128::from(found.f_type)));
@@ -101,16 +101,16 @@ impl DraftPermit {
             Some(device) if entry.awaits_draft() || is_resumed => draft.on_device(device),
             _ => draft.beside(&inner.folder).filter(|_| is_supported),
         };
-        let draft = draft.ok_or(Fallback::FileSystem)?;
+        let draft = draft.ok_or(CopyReason::FileSystem)?;
         if !is_suitable(&draft, entry.whole_bytes(), is_resumed).unwrap_or(false) {
-            return Err(Fallback::Unsuitable);
+            return Err(CopyReason::Unsuitable);
         }
         let mut lists = inner.outside.lock();
         if lists.readers.get(&entry.task) != Some(&1) && !entry.is_unreserved() {
-            return Err(Fallback::SecondCaller);
+            return Err(CopyReason::SecondCaller);
         }
         if !is_resumed && lists.has_most_outputs() {
-            return Err(Fallback::TooMany);
+            return Err(CopyReason::TooMany);
         }
         let is_placing = if is_resumed {
             entry.resume_placing(draft)
@@ -118,14 +118,14 @@ impl DraftPermit {
             entry.begin_placing(draft)
         };
         if !is_placing {
-            return Err(Fallback::Unfinished);
+            return Err(CopyReason::Unfinished);
         }
         lists.entries.insert(entry.task, Arc::clone(entry));
         drop(lists);
         inner.outside.added.notify_one();
         entry.note_draft_answer();
         entry.wake_readers();
-        Ok(Placement(self))
+        Ok(PendingDraft(self))
     }
 }
 
@@ -179,7 +179,7 @@ fn is_suitable(draft: &File, length: u64, is_resumed: bool) -> io::Result<bool> 
         && is_plain)
 }
 
-impl Placement {
+impl PendingDraft {
     /// The ranges that were written into the draft, and whether that is final.
     pub fn placed(&self) -> (Vec<Range<u64>>, bool) {
         self.0.entry.placed()
@@ -201,18 +201,18 @@ impl Placement {
     ///
     /// # Errors
     /// If it is another file, or the cache takes over some of the download.
-    pub fn keep(self, output: Descriptor) -> Result<(), Fallback> {
+    pub fn keep(self, output: UntrustedFd) -> Result<(), CopyReason> {
         let entry = &self.0.entry;
-        let device = entry.outside_device().ok_or(Fallback::Unfinished)?;
-        let output = output.on_device(device).ok_or(Fallback::Unfinished)?;
+        let device = entry.outside_device().ok_or(CopyReason::Unfinished)?;
+        let output = output.on_device(device).ok_or(CopyReason::Unfinished)?;
         // The upkeep releases the reservation of a kept output.
         let has_room = !entry.is_part();
-        let (draft, mut fallback) = entry.keep_outside(output).ok_or(Fallback::Unfinished)?;
+        let (draft, mut fallback) = entry.keep_outside(output).ok_or(CopyReason::Unfinished)?;
         saved_path::update(entry);
         let is_reachable = self.0.inner.reopen_output(entry);
         if has_room && !is_reachable && entry.whole_bytes() < MIN_LARGE_BYTES {
             entry.abandon_output();
-            fallback.get_or_insert(Fallback::Unreachable);
+            fallback.get_or_insert(CopyReason::Unreachable);
         }
         self.0.inner.park(entry);
         for _ in 0..MAX_CLOSE_WAITS {
@@ -225,7 +225,7 @@ impl Placement {
     }
 }
 
-impl Drop for Placement {
+impl Drop for PendingDraft {
     fn drop(&mut self) {
         self.0.entry.abandon_draft();
     }

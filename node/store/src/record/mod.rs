@@ -4,7 +4,7 @@
 //! it causes a compile error in the conversions instead.
 //!
 //! There are two ways to store something new; docs/internals/compatibility.md says when to take which:
-//! - A record of a new [`Kind`], in a table of its own, as [`BegunRecord`] is. Older releases ignore the table, and
+//! - A record of a new [`Kind`], in a table of its own, as [`PartialBlocksRecord`] is. Older releases ignore the table, and
 //!   everything else stays as it is.
 //! - The next version of a kind: raise its [`Record::VERSION`], and let [`Record::from_body`] read both. Releases that
 //!   do not know that version keep the task and its file, but cannot read them.
@@ -21,7 +21,7 @@ use dfnode_tracker::{Holds, Meta, SignedBatch, wire};
 #[cfg(any(fuzzing, test))]
 pub(super) use self::frame::framed;
 pub(super) use self::frame::{frame, unframe};
-pub(super) use self::partial_blocks::{BegunBlock, BegunRecord};
+pub(super) use self::partial_blocks::{PartialBlock, PartialBlocksRecord};
 pub(super) use self::spare_copy::SpareCopyRecord;
 use super::origin_info::About;
 
@@ -34,7 +34,7 @@ pub(super) enum Kind {
     Have = 2,
     /// A signed batch of digests.
     Batch = 3,
-    /// A [`BegunRecord`].
+    /// A [`PartialBlocksRecord`].
     Begun = 4,
     /// A [`SpareCopyRecord`].
     SpareCopy = 5,

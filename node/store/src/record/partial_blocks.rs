@@ -7,23 +7,23 @@ use super::{Kind, Record, Unreadable, decode};
 
 /// The blocks of a task whose beginning is in its file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BegunRecord {
+pub(crate) struct PartialBlocksRecord {
     /// The file's generation. It exposes a stale record, because older releases replace a task without updating this
     /// table.
     pub(crate) generation: u64,
-    pub(crate) blocks: Vec<BegunBlock>,
+    pub(crate) blocks: Vec<PartialBlock>,
 }
 
 /// How much of a block is in the file, from the block's start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BegunBlock {
+pub(crate) struct PartialBlock {
     pub(crate) block: u32,
     pub(crate) bytes: u32,
     /// BLAKE3 of these bytes. They may reach the disk later than the record, or never.
     pub(crate) hash: [u8; 32],
 }
 
-impl BegunBlock {
+impl PartialBlock {
     pub(crate) fn of(block: BlockIndex, bytes: &[u8]) -> Self {
         Self {
             block: block.0,
@@ -33,7 +33,7 @@ impl BegunBlock {
     }
 }
 
-impl Record for BegunRecord {
+impl Record for PartialBlocksRecord {
     const KIND: Kind = Kind::Begun;
 
     fn body(&self) -> Vec<u8> {

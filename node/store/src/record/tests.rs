@@ -87,9 +87,9 @@ fn records_keep_the_bytes_of_the_first_release() {
     assert_golden("have_runs", &Holds::Runs(vec![0..3, 1000..70_000]));
     assert_golden("have_bits", &Holds::Bits(vec![0b101, 0xff]));
     assert_golden("batch", &batch());
-    let begun = BegunRecord {
+    let begun = PartialBlocksRecord {
         generation: 7,
-        blocks: vec![BegunBlock::of(BlockIndex(300), b"the beginning")],
+        blocks: vec![PartialBlock::of(BlockIndex(300), b"the beginning")],
     };
     assert_golden("begun", &begun);
     let (generation, uses) = (7, 2);

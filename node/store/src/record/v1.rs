@@ -1,6 +1,6 @@
 //! Version 1 of the records, as commit 1520573 writes them. The golden records pin every byte.
 //!
-//! The conversions name every field and avoid `..`, so a new field in a tracker type or in [`OriginInfo`] causes a compile
+//! The conversions name every field and avoid `..`, so a new field in a tracker type or in [`SourceMetadata`] causes a compile
 //! error here. Storing that field requires a new record kind or version.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub(super) struct Task {
     used_at_ms: u64,
     complete: bool,
     meta: Meta,
-    about: OriginInfo,
+    about: SourceMetadata,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -54,7 +54,7 @@ enum Digest {
 }
 
 #[derive(Serialize, Deserialize)]
-struct OriginInfo {
+struct SourceMetadata {
     url: Option<String>,
     digest: Option<Digest>,
     credentialed: bool,
@@ -204,7 +204,7 @@ impl From<Digest> for dfnode_tracker::Digest {
     }
 }
 
-impl From<&KnownAbout> for OriginInfo {
+impl From<&KnownAbout> for SourceMetadata {
     fn from(about: &KnownAbout) -> Self {
         let KnownAbout {
             url,
@@ -223,8 +223,8 @@ impl From<&KnownAbout> for OriginInfo {
     }
 }
 
-impl From<OriginInfo> for KnownAbout {
-    fn from(stored: OriginInfo) -> Self {
+impl From<SourceMetadata> for KnownAbout {
+    fn from(stored: SourceMetadata) -> Self {
         Self {
             url: stored.url,
             digest: stored.digest.map(Into::into),

@@ -13,7 +13,7 @@ use rustix::fs::{Mode, OFlags};
 use tracing::{info, warn};
 
 use crate::blocks::files::read_range;
-use crate::entry::Digests;
+use crate::entry::SignedBlockDigests;
 use crate::index::IndexedTask;
 use crate::inner::Inner;
 
@@ -52,7 +52,10 @@ fn copy_blocks(
     found: &IndexedTask,
     kept: &mut BlockSet,
 ) -> io::Result<()> {
-    let (layout, digests) = (found.record.meta.layout, Digests::of(&found.batches));
+    let (layout, digests) = (
+        found.record.meta.layout,
+        SignedBlockDigests::of(&found.batches),
+    );
     let read = |file: &File, block| {
         let bytes = read_range(file, &layout.range_of(block), true).ok()??;
         digests.confirm(block, &bytes).then_some(bytes)

@@ -15,7 +15,7 @@ use tracing::warn;
 use super::legacy_hard_links::{self, lent_path};
 use super::lock::{FolderLock, LOCK_FILE};
 use super::newer_tasks::NewerTask;
-use super::startup_tasks::{Backlog, StoredTasks};
+use super::startup_tasks::{EncodedTaskStack, StoredTasks};
 use crate::blocks::files::{for_task_files, unlink};
 use crate::entry::Entry;
 use crate::error::OpenError;
@@ -63,7 +63,7 @@ pub(crate) fn reopen(
     }
     let lent_files =
         task_files(folder, |_, path| legacy_hard_links::is_lent(path)).map_err(failed)?;
-    let mut tasks = Backlog::default();
+    let mut tasks = EncodedTaskStack::default();
     for task in loaded.remains {
         inner.committer.schedule_removal(task);
     }
@@ -180,7 +180,7 @@ fn unlink_second_names<'a>(inner: &Inner, unlisted: impl Iterator<Item = &'a Pat
 }
 
 /// Enters a task. Returns `false` if it is only a reference to files that cannot be opened.
-fn restore(inner: &Inner, found: &mut IndexedTask, tasks: &mut Backlog) -> bool {
+fn restore(inner: &Inner, found: &mut IndexedTask, tasks: &mut EncodedTaskStack) -> bool {
     let path = inner.path_of(found.task, found.record.generation);
     let has_outside = saved_path::exists(&path);
     let restored = |unwritten| Entry::restored(found, path, unwritten);
@@ -211,7 +211,7 @@ fn defer_if_recent(inner: &Inner, found: &IndexedTask) {
     }
 }
 
-fn restore_from_spare(inner: &Inner, task: TaskId, tasks: &mut Backlog) {
+fn restore_from_spare(inner: &Inner, task: TaskId, tasks: &mut EncodedTaskStack) {
     let is_here = |it: &IndexedTask| is_long_enough(&inner.path_of(task, it.record.generation), it);
     if let Some(mut found) = recovery::spare_row(inner, task).filter(is_here)
         && restore(inner, &mut found, tasks)

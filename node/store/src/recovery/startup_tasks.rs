@@ -10,25 +10,25 @@ use dfnode_tracker::{Holds, TaskId};
 
 use crate::StoredTask;
 use crate::index::IndexedTask;
-use crate::record::{BegunRecord, Record, TaskRecord};
+use crate::record::{PartialBlocksRecord, Record, TaskRecord};
 
 /// The buffer gives memory back in steps of this size.
 const SHRINK_BYTES: usize = 1024 * 1024;
 
 /// A stack of tasks.
 #[derive(Default)]
-pub(crate) struct Backlog {
+pub(crate) struct EncodedTaskStack {
     bytes: Vec<u8>,
     tasks: usize,
 }
 
-impl Backlog {
+impl EncodedTaskStack {
     pub(crate) fn push(&mut self, found: &IndexedTask) {
         for batch in found.batches.iter().rev() {
             self.push_record(batch);
         }
         self.bytes.extend(found.batches.len().to_le_bytes());
-        self.push_record(&BegunRecord {
+        self.push_record(&PartialBlocksRecord {
             generation: found.record.generation,
             blocks: found.begun.clone(),
         });
@@ -46,7 +46,7 @@ impl Backlog {
         let record: TaskRecord = self.pop_record();
         let have = self.pop_record::<Holds>();
         let have = have.unpack(record.meta.layout.blocks()).unwrap_or_default();
-        let begun = self.pop_record::<BegunRecord>().blocks;
+        let begun = self.pop_record::<PartialBlocksRecord>().blocks;
         let batches = usize::from_le_bytes(self.pop_array());
         let batches = (0..batches).map(|_| self.pop_record()).collect();
         if self.bytes.capacity() - self.bytes.len() >= SHRINK_BYTES {
@@ -85,7 +85,7 @@ impl Backlog {
 
 /// The tasks that were found on disk, in id order.
 pub struct StoredTasks {
-    pub(crate) found: Backlog,
+    pub(crate) found: EncodedTaskStack,
     /// Those that have got another id since, by their ids on disk.
     pub(crate) moved: BTreeMap<TaskId, StoredTask>,
 }

@@ -2,7 +2,7 @@
 
 /// What the callers of a task need in the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReservationNeeds {
+pub enum ReservationScope {
     /// The whole version.
     Whole,
     /// So many more bytes.

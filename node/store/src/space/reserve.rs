@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::entry::ReservationState;
 use crate::inner::Inner;
-use crate::{About, Portion, ReservationNeeds, ReserveError, SpaceWatches, Store, disk_bytes};
+use crate::{About, Portion, ReservationScope, ReserveError, SpaceWatchFactory, Store, disk_bytes};
 
 /// For how long the store remembers an upload.
 const UPLOAD_MEMORY: Duration = Duration::from_secs(15);
@@ -34,7 +34,7 @@ impl Store {
         meta: &Meta,
         about: About,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
-        self.reserve_for(task, meta, about, ReservationNeeds::Whole)
+        self.reserve_for(task, meta, about, ReservationScope::Whole)
     }
 
     /// Like [`Self::reserve`], but only for what is `wanted`. Stored blocks are kept even if that fails.
@@ -44,7 +44,7 @@ impl Store {
         task: TaskId,
         meta: &Meta,
         about: About,
-        wanted: ReservationNeeds,
+        wanted: ReservationScope,
     ) -> impl Future<Output = Result<(), ReserveError>> + Send + use<> {
         let was_loose = self.is_loose(task);
         let (entry, is_new) = self.inner().enter(task, meta, about);
@@ -84,8 +84,8 @@ impl Store {
 
     /// Returns a factory of free-space watches, for downloads that bypass a full cache.
     #[doc(hidden)]
-    pub fn space_watches(&self) -> SpaceWatches {
-        SpaceWatches(Arc::downgrade(self.inner()))
+    pub fn space_watches(&self) -> SpaceWatchFactory {
+        SpaceWatchFactory(Arc::downgrade(self.inner()))
     }
 
     /// Keeps a task from being evicted while the pin lives, and counts as a use of it. It need not be in the
@@ -93,16 +93,16 @@ impl Store {
     pub fn pin(&self, task: TaskId) -> Pin {
         self.inner().catalog().note_caller(task);
         self.touch(task);
-        self.new_pin(task, GuardPurpose::Use)
+        self.new_pin(task, PinPurpose::Use)
     }
 
     /// Like [`pin`](Self::pin), but does not update the last-use time. Meant for frequent calls.
     pub fn hold(&self, task: TaskId) -> Pin {
         self.inner().uploads().insert(task, Instant::now());
-        self.new_pin(task, GuardPurpose::Upload)
+        self.new_pin(task, PinPurpose::Upload)
     }
 
-    fn new_pin(&self, task: TaskId, purpose: GuardPurpose) -> Pin {
+    fn new_pin(&self, task: TaskId, purpose: PinPurpose) -> Pin {
         self.inner().catalog().pin(task);
         Pin {
             inner: Arc::clone(self.inner()),
@@ -182,11 +182,11 @@ impl Store {
 pub struct Pin {
     inner: Arc<Inner>,
     task: TaskId,
-    purpose: GuardPurpose,
+    purpose: PinPurpose,
 }
 
 #[derive(Clone, Copy)]
-enum GuardPurpose {
+enum PinPurpose {
     Use,
     Upload,
 }
@@ -202,8 +202,8 @@ impl std::fmt::Debug for Pin {
 impl Drop for Pin {
     fn drop(&mut self) {
         match self.purpose {
-            GuardPurpose::Use => self.inner.touch(self.task),
-            GuardPurpose::Upload => {}
+            PinPurpose::Use => self.inner.touch(self.task),
+            PinPurpose::Upload => {}
         }
         self.inner.unpin(self.task);
     }

@@ -20,9 +20,9 @@ const MAX_RETURNS: u32 = 3;
 
 /// Creates watches without keeping the store open.
 #[derive(Debug, Clone)]
-pub struct SpaceWatches(pub(crate) Weak<Inner>);
+pub struct SpaceWatchFactory(pub(crate) Weak<Inner>);
 
-impl SpaceWatches {
+impl SpaceWatchFactory {
     /// Creates a watch that continues the count in `returns`. Pass `task` if it is known, because the store may still
     /// hold its reservation.
     pub fn watch(&self, task: Option<TaskId>, returns: CacheRetries) -> SpaceWatch {
@@ -60,7 +60,7 @@ impl CacheRetries {
 /// saves the source an extra copy.
 #[derive(Debug)]
 pub struct SpaceWatch {
-    store: SpaceWatches,
+    store: SpaceWatchFactory,
     task: Option<TaskId>,
     next_check: Instant,
     seen: u32,

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use super::super::record::{BegunRecord, frame, unframe};
+use super::super::record::{PartialBlocksRecord, frame, unframe};
 use super::*;
 
 const BEGUN: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("begun");
@@ -131,7 +131,7 @@ async fn begun_blocks_of_a_replaced_file_are_forgotten() {
         let change = database.begin_write().unwrap();
         let mut table = change.open_table(BEGUN).unwrap();
         let row = table.get(task(TASK).as_bytes()).unwrap().unwrap();
-        let mut record: BegunRecord = unframe(row.value()).unwrap();
+        let mut record: PartialBlocksRecord = unframe(row.value()).unwrap();
         drop(row);
         record.generation += 1;
         let record = frame(&record).unwrap();

@@ -8,8 +8,8 @@ use dfnode_base::limits::Limiter;
 use tempfile::TempDir;
 
 use super::*;
-use crate::holds::{Hold, HoldError, HoldKind, HoldLocation, UNCLAIMED};
-use crate::outside::{HashedFile, ShareName};
+use crate::holds::{AllowedContentLocation, Hold, HoldError, HoldKind, UNCLAIMED};
+use crate::outside::{HashedFile, ShareTaskIdentity};
 use crate::{Opened, version_id};
 
 struct Scene {
@@ -50,14 +50,14 @@ impl Scene {
     }
 
     /// Writes the file `name`, and keeps its content under a hold of that name.
-    async fn share(&self, name: &str, seed: u64, how: HoldLocation) -> TaskId {
+    async fn share(&self, name: &str, seed: u64, how: AllowedContentLocation) -> TaskId {
         let layout = Layout::of_length(SIXTEEN).unwrap();
         let blocks: Vec<_> = (0..16).map(|it| content(seed, &layout, it)).collect();
         fs::write(self.path(name), blocks.concat()).unwrap();
         let file = File::open(self.path(name)).unwrap();
         let file = HashedFile::of(file, &Limiter::unlimited()).await.unwrap();
         let task = TaskId::from_bytes(blake3::derive_key("share", file.task().as_bytes()));
-        let file = file.shared_as(ShareName {
+        let file = file.shared_as(ShareTaskIdentity {
             task,
             version: meta(Some(SIXTEEN), "share").version,
             url: "dfnode://share".to_owned(),
@@ -112,7 +112,7 @@ impl Scene {
 #[tokio::test]
 async fn content_stays_until_its_last_hold_ends() {
     let scene = Scene::new();
-    let task = scene.share("a", 1, HoldLocation::OwnCopy).await;
+    let task = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
     scene
         .store
         .put_hold(hold("b", &[task, task]))
@@ -148,7 +148,7 @@ async fn unknown_promises_are_kept_as_unclaimed() {
         older_release,
     ] {
         let scene = Scene::new();
-        let task = scene.share("a", 1, HoldLocation::OwnCopy).await;
+        let task = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
         let scene = scene.restart(script).await.restart("").await;
         scene.assert_serves(task, 1).await;
         assert_eq!(scene.end(UNCLAIMED).await, 0, "{script}");
@@ -159,9 +159,9 @@ async fn unknown_promises_are_kept_as_unclaimed() {
 #[tokio::test]
 async fn held_content_survives_either_damaged_index() {
     let mut scene = Scene::new();
-    let copy = scene.share("a", 1, HoldLocation::OwnCopy).await;
-    let reference = scene.share("b", 2, HoldLocation::MayRefer).await;
-    let deleted = scene.share("c", 3, HoldLocation::MayRefer).await;
+    let copy = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
+    let reference = scene.share("b", 2, AllowedContentLocation::MayRefer).await;
+    let deleted = scene.share("c", 3, AllowedContentLocation::MayRefer).await;
     fs::remove_file(scene.path("c")).unwrap();
     let tasks = [copy, reference, deleted];
     for index in ["index.redb", "holds.index", "index.redb"] {
@@ -171,7 +171,7 @@ async fn held_content_survives_either_damaged_index() {
         }
         scene
             .store
-            .secure(&tasks, HoldLocation::MayRefer)
+            .secure(&tasks, AllowedContentLocation::MayRefer)
             .await
             .unwrap();
     }
@@ -181,8 +181,8 @@ async fn held_content_survives_either_damaged_index() {
 async fn any_intact_twin_serves_the_content() {
     for name in ["a", "b"] {
         let scene = Scene::new();
-        let task = scene.share("a", 1, HoldLocation::MayRefer).await;
-        scene.share("b", 1, HoldLocation::MayRefer).await;
+        let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
+        scene.share("b", 1, AllowedContentLocation::MayRefer).await;
         fs::write(scene.path(name), "other").unwrap();
         scene.assert_serves(task, 1).await;
         assert_eq!(scene.store.stats().used_bytes, 0);
@@ -198,7 +198,7 @@ async fn only_its_owners_twin_replaces_a_deleted_file() {
         (0o644, Some(4321), false),
     ] {
         let scene = Scene::new();
-        let task = scene.share("a", 1, HoldLocation::MayRefer).await;
+        let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
         scene.store.set_limits(no_room());
         fs::remove_file(scene.path("a")).unwrap();
         fs::write(scene.path("b"), "").unwrap();
@@ -206,7 +206,7 @@ async fn only_its_owners_twin_replaces_a_deleted_file() {
         if chown(scene.path("b"), owner, None).is_err() {
             return dfnode_testkit::skip::skip_unless_ci("needs root");
         }
-        scene.share("b", 1, HoldLocation::MayRefer).await;
+        scene.share("b", 1, AllowedContentLocation::MayRefer).await;
         let entry = scene.store.inner().entry(task).unwrap();
         assert_eq!(entry.is_outside_deleted(), !is_replaced);
         if !is_replaced {
@@ -219,7 +219,7 @@ async fn only_its_owners_twin_replaces_a_deleted_file() {
 #[tokio::test]
 async fn a_reference_returns_with_its_file() {
     let scene = Scene::new();
-    let task = scene.share("a", 1, HoldLocation::MayRefer).await;
+    let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
     let scene = scene.restart("mv a away; rm cache/*.link.*").await;
     assert!(scene.store.summary(task).is_none());
     scene
@@ -233,7 +233,7 @@ async fn a_reference_returns_with_its_file() {
 async fn a_share_outlasts_its_deletion_between_two_starts() {
     for script in ["rm a", "echo other >b; mv b a"] {
         let scene = Scene::new();
-        let task = scene.share("a", 1, HoldLocation::MayRefer).await;
+        let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
         // The cache has no room for a copy, so the link must last through further starts.
         let scene = scene.restart(script).await.restart("").await;
         scene.assert_serves(task, 1).await;
@@ -248,7 +248,7 @@ async fn a_share_outlasts_its_deletion_between_two_starts() {
 #[tokio::test]
 async fn a_stop_copies_a_share_without_a_link() {
     let scene = Scene::new();
-    let task = scene.share("a", 1, HoldLocation::MayRefer).await;
+    let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
     let files = fs::read_dir(scene.path("cache")).unwrap().flatten();
     let mut links = files.filter(|it| it.file_name().to_string_lossy().contains(".link"));
     fs::remove_file(links.next().unwrap().path()).unwrap();
@@ -258,9 +258,12 @@ async fn a_stop_copies_a_share_without_a_link() {
 #[tokio::test]
 async fn a_failed_copy_leaves_the_reference() {
     let scene = Scene::new();
-    let task = scene.share("a", 1, HoldLocation::MayRefer).await;
+    let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
     scene.store.set_limits(no_room());
-    let copied = scene.store.secure(&[task], HoldLocation::OwnCopy).await;
+    let copied = scene
+        .store
+        .secure(&[task], AllowedContentLocation::OwnCopy)
+        .await;
     assert!(matches!(copied, Err(HoldError::NoRoom)));
     scene.restart("").await.assert_serves(task, 1).await;
 }
@@ -275,9 +278,11 @@ async fn other_users_shares_cost_no_deleted_file() {
     };
     scene.store.set_limits(limits(8));
     for (name, seed) in [("a", 1), ("b", 2), ("c", 3)] {
-        scene.share(name, seed, HoldLocation::OwnCopy).await;
+        scene
+            .share(name, seed, AllowedContentLocation::OwnCopy)
+            .await;
     }
-    let task = scene.share("d", 4, HoldLocation::MayRefer).await;
+    let task = scene.share("d", 4, AllowedContentLocation::MayRefer).await;
     scene.store.set_limits(limits(3));
     fs::remove_file(scene.path("d")).unwrap();
     assert!(!scene.store.copy_outside(task).await);
@@ -292,14 +297,17 @@ async fn other_users_shares_cost_no_deleted_file() {
 #[tokio::test]
 async fn changed_content_is_not_secured() {
     let scene = Scene::new();
-    let reference = scene.share("a", 1, HoldLocation::MayRefer).await;
+    let reference = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
     fs::write(scene.path("a"), "other").unwrap();
-    let copy = scene.share("b", 2, HoldLocation::OwnCopy).await;
+    let copy = scene.share("b", 2, AllowedContentLocation::OwnCopy).await;
     scene.end("b").await;
     fs::write(&scene.store.inner().entry(copy).unwrap().path, "rot").unwrap();
     for task in [reference, copy] {
         scene.store.put_hold(hold("c", &[task])).await.unwrap();
-        let secured = scene.store.secure(&[task], HoldLocation::OwnCopy).await;
+        let secured = scene
+            .store
+            .secure(&[task], AllowedContentLocation::OwnCopy)
+            .await;
         assert!(matches!(secured, Err(HoldError::Missing(it)) if it == task));
     }
 }
@@ -308,7 +316,7 @@ async fn changed_content_is_not_secured() {
 async fn a_secured_copy_is_not_trusted_once_it_is_damaged() {
     for is_cut in [true, false] {
         let scene = Scene::new();
-        let task = scene.share("a", 1, HoldLocation::OwnCopy).await;
+        let task = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
         let path = scene.store.inner().entry(task).unwrap().path.clone();
         let length = if is_cut { 3 } else { SIXTEEN };
         let scene = if is_cut {
@@ -320,7 +328,10 @@ async fn a_secured_copy_is_not_trusted_once_it_is_damaged() {
             scene.store.verify_copies(&[task]).await;
             scene
         };
-        let secured = scene.store.secure(&[task], HoldLocation::OwnCopy).await;
+        let secured = scene
+            .store
+            .secure(&[task], AllowedContentLocation::OwnCopy)
+            .await;
         assert!(matches!(secured, Err(HoldError::Missing(_))), "{is_cut}");
     }
 }
@@ -328,7 +339,7 @@ async fn a_secured_copy_is_not_trusted_once_it_is_damaged() {
 #[tokio::test]
 async fn a_deleted_file_with_another_link_is_copied() {
     let scene = Scene::new();
-    let task = scene.share("a", 1, HoldLocation::MayRefer).await;
+    let task = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
     fs::hard_link(scene.path("a"), scene.path("snapshot")).unwrap();
     fs::remove_file(scene.path("a")).unwrap();
     scene.restart("").await.assert_serves(task, 1).await;
@@ -337,26 +348,34 @@ async fn a_deleted_file_with_another_link_is_copied() {
 #[tokio::test]
 async fn an_overwritten_reference_is_lost_without_a_reader() {
     let scene = Scene::new();
-    let touched = scene.share("a", 1, HoldLocation::MayRefer).await;
-    let overwritten = scene.share("b", 2, HoldLocation::MayRefer).await;
+    let touched = scene.share("a", 1, AllowedContentLocation::MayRefer).await;
+    let overwritten = scene.share("b", 2, AllowedContentLocation::MayRefer).await;
     let file = File::open(scene.path("a")).unwrap();
     file.set_modified(std::time::UNIX_EPOCH).unwrap();
     fs::write(scene.path("b"), "other").unwrap();
     for _ in 0..2 {
         scene.store.tend_outside_once().await;
     }
-    let has = |task| scene.store.has_whole(task, HoldLocation::MayRefer);
+    let has = |task| {
+        scene
+            .store
+            .has_whole(task, AllowedContentLocation::MayRefer)
+    };
     assert_eq!([touched, overwritten].map(has), [true, false]);
 
     let scene = scene.restart("printf other 1<>a").await;
     scene.store.tend_outside_once().await;
-    assert!(!scene.store.has_whole(touched, HoldLocation::MayRefer));
+    assert!(
+        !scene
+            .store
+            .has_whole(touched, AllowedContentLocation::MayRefer)
+    );
 }
 
 #[tokio::test]
 async fn a_held_file_outlasts_failed_reads() {
     let scene = Scene::new();
-    let held = scene.share("a", 1, HoldLocation::OwnCopy).await;
+    let held = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
     let path = scene.store.inner().entry(held).unwrap().path.clone();
     fs::rename(&path, scene.path("away")).unwrap();
     // A pipe can be opened, but not read at an offset.
@@ -366,14 +385,14 @@ async fn a_held_file_outlasts_failed_reads() {
     assert!(
         scene
             .store
-            .secure(&[held], HoldLocation::OwnCopy)
+            .secure(&[held], AllowedContentLocation::OwnCopy)
             .await
             .is_err()
     );
     fs::rename(scene.path("away"), &path).unwrap();
     scene
         .store
-        .secure(&[held], HoldLocation::OwnCopy)
+        .secure(&[held], AllowedContentLocation::OwnCopy)
         .await
         .unwrap();
 }
@@ -381,7 +400,7 @@ async fn a_held_file_outlasts_failed_reads() {
 #[tokio::test]
 async fn a_file_that_cannot_be_reached_is_not_secure() {
     let scene = Scene::new();
-    let held = scene.share("a", 1, HoldLocation::OwnCopy).await;
+    let held = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
     let path = scene.store.inner().entry(held).unwrap().path.clone();
     fs::remove_file(&path).unwrap();
     // A link to itself is an error even for root.
@@ -389,14 +408,14 @@ async fn a_file_that_cannot_be_reached_is_not_secure() {
     assert!(
         scene
             .store
-            .secure(&[held], HoldLocation::OwnCopy)
+            .secure(&[held], AllowedContentLocation::OwnCopy)
             .await
             .is_err()
     );
-    assert!(!scene.store.has_whole(held, HoldLocation::OwnCopy));
+    assert!(!scene.store.has_whole(held, AllowedContentLocation::OwnCopy));
     assert!(path.is_file(), "a new copy has a place");
 
-    let whole = scene.share("b", 2, HoldLocation::OwnCopy).await;
+    let whole = scene.share("b", 2, AllowedContentLocation::OwnCopy).await;
     let aside = [held, whole, TaskId::from_bytes([7; 32])]
         .map(|it| path.with_file_name("unreadable").join(it.to_string()));
     for file in &aside[1..] {
@@ -412,7 +431,7 @@ async fn a_file_that_cannot_be_reached_is_not_secure() {
 #[tokio::test]
 async fn an_older_releases_previous_version_stays_held() {
     let scene = Scene::new();
-    let held = scene.share("a", 1, HoldLocation::OwnCopy).await;
+    let held = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
     let version = scene.store.summary(held).unwrap().meta.version;
     scene.store.set_aside(held, previous_of(held)).unwrap();
     let scene = scene.restart("").await.restart("").await;
@@ -426,7 +445,7 @@ async fn an_older_releases_previous_version_stays_held() {
 async fn a_crash_loses_no_held_version_that_moves_aside() {
     for is_committed in [false, true] {
         let scene = Scene::new();
-        let old = scene.share("a", 1, HoldLocation::OwnCopy).await;
+        let old = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
         let new = version_id(old, scene.store.summary(old).unwrap().meta.version);
         scene.store.put_hold(hold("a", &[old, new])).await.unwrap();
         let path_of = |id| scene.store.inner().entry(id).unwrap().path.clone();
@@ -456,7 +475,7 @@ async fn a_crash_loses_no_held_version_that_moves_aside() {
 #[tokio::test]
 async fn a_full_disk_costs_no_held_file() {
     let scene = Scene::new();
-    scene.share("a", 1, HoldLocation::OwnCopy).await;
+    scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
     fill(&scene.store, task(2), &meta(Some(SIXTEEN), "b"), 2).await;
     let cache = scene.path("cache");
     scene.store.close().await;
@@ -466,7 +485,7 @@ async fn a_full_disk_costs_no_held_file() {
 #[tokio::test]
 async fn held_files_are_closed() {
     let scene = Scene::new();
-    let task = scene.share("a", 1, HoldLocation::OwnCopy).await;
+    let task = scene.share("a", 1, AllowedContentLocation::OwnCopy).await;
     let own = scene.store.inner().entry(task).unwrap().path.clone();
     let links = fs::read_dir("/proc/self/fd").unwrap().flatten();
     let mut open = links.filter_map(|link| fs::read_link(link.path()).ok());

@@ -15,7 +15,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 
 use super::*;
-use crate::outside::{Descriptor, Fallback, Placement, Reader, output_limit};
+use crate::outside::{CopyReason, DescriptorReaderGuard, PendingDraft, UntrustedFd, output_limit};
 
 const ALL: std::ops::Range<u64> = 0..SIXTEEN;
 
@@ -29,11 +29,11 @@ struct Scene {
 /// A caller whose draft the store has accepted.
 struct Caller {
     draft: File,
-    placement: Placement,
-    reader: Reader,
+    placement: PendingDraft,
+    reader: DescriptorReaderGuard,
 }
 
-fn descriptor(file: &File) -> Descriptor {
+fn descriptor(file: &File) -> UntrustedFd {
     OwnedFd::from(file.try_clone().unwrap()).into()
 }
 
@@ -70,13 +70,17 @@ impl Scene {
         draft_in(self.folder.path(), OFlags::RDWR, SIXTEEN)
     }
 
-    async fn reader(&self, task: TaskId) -> Reader {
+    async fn reader(&self, task: TaskId) -> DescriptorReaderGuard {
         let reserved = self.store.reserve(task, &self.meta, About::default());
         reserved.await.unwrap();
         self.store.reader(task)
     }
 
-    fn offer(&self, reader: &Reader, draft: &File) -> Result<Placement, Fallback> {
+    fn offer(
+        &self,
+        reader: &DescriptorReaderGuard,
+        draft: &File,
+    ) -> Result<PendingDraft, CopyReason> {
         let invitation = reader.invitation(self.meta.version)?;
         invitation.accept(descriptor(draft))
     }
@@ -183,7 +187,7 @@ async fn another_disk_is_written_only_without_a_reservation() {
     let scene = Scene::new();
     let reader = scene.reader(task(1)).await;
     let refusal = scene.offer(&reader, &draft).err();
-    assert_eq!(refusal, Some(Fallback::FileSystem));
+    assert_eq!(refusal, Some(CopyReason::FileSystem));
 
     let entry = scene.store.inner().entry(task(1)).unwrap();
     let _answered = entry.await_draft();
@@ -211,14 +215,14 @@ async fn unfit_drafts_are_refused() {
     let small = draft_in(here, OFlags::RDWR, SIXTEEN / 2);
     for draft in [set_uid, filled, appending, unreadable, small] {
         let refusal = scene.offer(&reader, &draft).err();
-        assert_eq!(refusal, Some(Fallback::Unsuitable), "{draft:?}");
+        assert_eq!(refusal, Some(CopyReason::Unsuitable), "{draft:?}");
     }
     let elsewhere = File::open("/proc/self/status").unwrap();
     let refusal = scene.offer(&reader, &elsewhere).err();
-    assert_eq!(refusal, Some(Fallback::FileSystem));
+    assert_eq!(refusal, Some(CopyReason::FileSystem));
     let _second = scene.store.reader(task(1));
     let refusal = scene.offer(&reader, &scene.draft()).err();
-    assert_eq!(refusal, Some(Fallback::SecondCaller));
+    assert_eq!(refusal, Some(CopyReason::SecondCaller));
 }
 
 #[tokio::test]
@@ -376,7 +380,7 @@ async fn the_number_of_outside_files_is_bounded() {
         let is_too_many = number == 150;
         assert_eq!(
             offered.as_ref().err(),
-            is_too_many.then_some(&Fallback::TooMany)
+            is_too_many.then_some(&CopyReason::TooMany)
         );
         readers.push((reader, offered));
     }

@@ -6,7 +6,7 @@ use dfnode_base::ambient;
 use tokio::time::sleep;
 
 use super::*;
-use crate::ReservationNeeds;
+use crate::ReservationScope;
 
 #[tokio::test]
 async fn a_spare_copy_goes_first_until_its_fourth_use() {
@@ -367,7 +367,7 @@ async fn large_files_can_be_reserved_in_parts() {
     let _read = store.pin(task(1));
     let large = meta(Some(300 * SIXTEEN), "\"1\"");
     let reserve = |bytes: Option<u64>| {
-        let wanted = bytes.map_or(ReservationNeeds::Whole, ReservationNeeds::Part);
+        let wanted = bytes.map_or(ReservationScope::Whole, ReservationScope::Part);
         store.reserve_for(task(1), &large, About::default(), wanted)
     };
     reserve(Some(10 * SIXTEEN)).await.unwrap();
@@ -397,7 +397,7 @@ async fn a_part_evicts_only_for_its_blocks() {
         task(2),
         &file,
         About::default(),
-        ReservationNeeds::Part(SIXTEEN),
+        ReservationScope::Part(SIXTEEN),
     );
     part.await.unwrap();
     assert!(store.progress(task(1)).is_some());

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use dfnode_base::limits::Meter;
+use dfnode_base::limits::TransferLimiter;
 use dfnode_tracker::{MAX_BLOCK_BYTES, MIN_BLOCK_BYTES};
 
 use crate::blocks::body::BlockAnnouncement;
@@ -26,7 +26,7 @@ pub(crate) fn size_index(header: &BlockHeader) -> usize {
 /// The limit under which a block is sent.
 #[derive(Clone)]
 pub struct Throttle {
-    meter: Arc<Meter>,
+    meter: Arc<TransferLimiter>,
     on_sent: Arc<dyn Fn(u64) + Send + Sync>,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Debug for Throttle {
 
 impl Throttle {
     /// Creates a throttle that calls `on_sent` with the plain bytes of each slice.
-    pub fn new(meter: Arc<Meter>, on_sent: impl Fn(u64) + Send + Sync + 'static) -> Self {
+    pub fn new(meter: Arc<TransferLimiter>, on_sent: impl Fn(u64) + Send + Sync + 'static) -> Self {
         Self {
             meter,
             on_sent: Arc::new(on_sent),
@@ -72,16 +72,16 @@ impl Throttle {
 
 /// The number of blocks of each size that a link's lanes have yet to deliver.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog([AtomicUsize; SIZES]);
+pub(crate) struct UndeliveredBlockCounts([AtomicUsize; SIZES]);
 
-/// Counts a block in a [`Backlog`] until it is dropped.
-pub(crate) struct BacklogGuard<'a>(&'a AtomicUsize);
+/// Counts a block in a [`UndeliveredBlockCounts`] until it is dropped.
+pub(crate) struct UndeliveredBlockGuard<'a>(&'a AtomicUsize);
 
-impl Backlog {
-    pub(crate) fn enter(&self, header: &BlockHeader) -> BacklogGuard<'_> {
+impl UndeliveredBlockCounts {
+    pub(crate) fn enter(&self, header: &BlockHeader) -> UndeliveredBlockGuard<'_> {
         let count = &self.0[size_index(header)];
         count.fetch_add(1, Ordering::Relaxed);
-        BacklogGuard(count)
+        UndeliveredBlockGuard(count)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -94,7 +94,7 @@ impl Backlog {
     }
 }
 
-impl Drop for BacklogGuard<'_> {
+impl Drop for UndeliveredBlockGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

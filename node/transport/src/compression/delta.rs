@@ -28,14 +28,14 @@ const CLEAR_GAIN: usize = 16;
 
 /// Which bytes of the base a delta may refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DeltaScope {
+pub enum BaseSearchScope {
     /// Only the bytes at the block's own offset. Release 2059bc71 supports only this reach.
     InPlace,
     /// All.
     Anywhere,
 }
 
-impl DeltaScope {
+impl BaseSearchScope {
     pub(super) const ALL: [Self; 2] = [Self::InPlace, Self::Anywhere];
 
     /// The reach that a delta needs.
@@ -102,7 +102,7 @@ pub struct DeltaRequest {
     /// The version that the receiver has.
     pub base: Base,
     /// The deltas that the receiver can decode.
-    pub reach: DeltaScope,
+    pub reach: BaseSearchScope,
 }
 
 impl DeltaRequest {
@@ -115,7 +115,7 @@ impl DeltaRequest {
 
     /// Returns `None` for any other message.
     pub fn decode(message: &[u8]) -> Option<Self> {
-        let reach = DeltaScope::ALL
+        let reach = BaseSearchScope::ALL
             .into_iter()
             .find(|it| message.starts_with(it.header()))?;
         let (task, rest) = message.strip_prefix(reach.header())?.split_first_chunk()?;
@@ -140,9 +140,9 @@ pub(crate) fn make(
     old: &[u8],
 ) -> Option<Bytes> {
     let (reach, body) = match segments {
-        [only] if only.from == offset => (DeltaScope::InPlace, changes(block, old)),
+        [only] if only.from == offset => (BaseSearchScope::InPlace, changes(block, old)),
         _ => (
-            DeltaScope::Anywhere,
+            BaseSearchScope::Anywhere,
             [encode_segments(segments)?, changes(block, old)].concat(),
         ),
     };
@@ -167,15 +167,15 @@ pub(crate) fn apply(
     // As for a compressed block, this buffer is the only window.
     let mut body = Buffer::new(size_of::<u32>() + MAX_SEGMENTS * SEGMENT_BYTES + 2 * length);
     let decoded = zstd::bulk::decompress_to_buffer(split(delta)?.1, &mut body[..]).ok()?;
-    let (segments, changes) = match DeltaScope::of_delta(delta)? {
-        DeltaScope::InPlace => (
+    let (segments, changes) = match BaseSearchScope::of_delta(delta)? {
+        BaseSearchScope::InPlace => (
             vec![Segment {
                 length,
                 from: offset,
             }],
             &body[..decoded],
         ),
-        DeltaScope::Anywhere => decode_segments(&body[..decoded])?,
+        BaseSearchScope::Anywhere => decode_segments(&body[..decoded])?,
     };
     let (gaps, values) = changes.split_at(changes.len() / 2);
     let covered: u64 = segments.iter().map(|it| it.length as u64).sum();
@@ -201,7 +201,7 @@ pub(crate) fn apply(
 }
 
 fn split(delta: &[u8]) -> Option<(Base, &[u8])> {
-    Base::decode(delta.strip_prefix(DeltaScope::of_delta(delta)?.magic())?)
+    Base::decode(delta.strip_prefix(BaseSearchScope::of_delta(delta)?.magic())?)
 }
 
 fn encode_segments(segments: &[Segment]) -> Option<Vec<u8>> {

@@ -20,7 +20,7 @@ const MAX_FINDERS: usize = 16;
 const SAMPLING_TIME: Duration = Duration::from_millis(20);
 
 /// A block and the base of its delta, in the sender's store. Spans are read up to the end of the base.
-pub trait Versions: Clone + Send + Sync + 'static {
+pub trait BlockAndBaseReader: Clone + Send + Sync + 'static {
     /// The length of the block's version.
     fn length(&self) -> u64;
 
@@ -42,12 +42,12 @@ pub trait Versions: Clone + Send + Sync + 'static {
 
 /// The finders of the latest files, newest first.
 #[derive(Default)]
-pub(super) struct Finders {
+pub(super) struct MatchFinderCache {
     latest: VecDeque<((TaskId, Base, u64), Arc<MatchFinder>)>,
     was_used: bool,
 }
 
-impl Finders {
+impl MatchFinderCache {
     pub(super) fn get(&mut self, of: DeltaKey, length: u64) -> Arc<MatchFinder> {
         let file = (of.task, of.base, length);
         let place = self.latest.iter().position(|(it, _)| *it == file);
@@ -67,7 +67,12 @@ impl Finders {
 }
 
 /// Whether the block of `length` bytes at `offset` matches the base at `shift`, judged by a few places. Blocking.
-pub(super) fn is_similar(versions: &impl Versions, offset: u64, length: usize, shift: i64) -> bool {
+pub(super) fn is_similar(
+    versions: &impl BlockAndBaseReader,
+    offset: u64,
+    length: usize,
+    shift: i64,
+) -> bool {
     let step = length / PROBES;
     let length = step.min(PROBE_BYTES);
     let span = |from| Segment { length, from }.span();
@@ -83,7 +88,7 @@ pub(super) fn is_similar(versions: &impl Versions, offset: u64, length: usize, s
 
 /// Searches the base for the block at `offset`. It fails if the block may lie in a part that cannot be read. Blocking.
 pub(super) fn search(
-    versions: &impl Versions,
+    versions: &impl BlockAndBaseReader,
     finder: &MatchFinder,
     block: &[u8],
     offset: u64,
@@ -107,7 +112,10 @@ pub(super) fn search(
 /// Returns the verified bytes of `segments`, one after the other.
 ///
 /// The store verifies whole blocks, so segments that lie close together share a read.
-pub(super) async fn gather(versions: &impl Versions, segments: &[Segment]) -> Option<Bytes> {
+pub(super) async fn gather(
+    versions: &impl BlockAndBaseReader,
+    segments: &[Segment],
+) -> Option<Bytes> {
     if let [only] = segments {
         return versions.read_base(only.span()).await;
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dfnode_tracker::{MIN_BLOCK_BYTES, TaskId};
 use tokio::sync::OnceCell;
 
-use super::{DeltaKey, DeltaScope};
+use super::{BaseSearchScope, DeltaKey};
 
 /// The limit on all frames. A compressed block counts with its plain length. An older frame is made again when needed.
 pub(super) const MAX_KEPT_BYTES: usize = 64 * 1024 * 1024;
@@ -19,7 +19,7 @@ pub(super) type Slot = Arc<OnceCell<Option<Bytes>>>;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Compressed(TaskId, [u8; 32]),
-    Delta(DeltaKey, DeltaScope, [u8; 32]),
+    Delta(DeltaKey, BaseSearchScope, [u8; 32]),
 }
 
 #[derive(Default)]
@@ -43,12 +43,12 @@ impl Frames {
     pub(super) fn delta(
         &mut self,
         of: DeltaKey,
-        reach: DeltaScope,
+        reach: BaseSearchScope,
         digest: [u8; 32],
     ) -> Option<Bytes> {
-        DeltaScope::ALL.into_iter().rev().find_map(|asked| {
+        BaseSearchScope::ALL.into_iter().rev().find_map(|asked| {
             let delta = self.get(Key::Delta(of, asked, digest))?.get()?.clone()?;
-            (DeltaScope::of_delta(&delta)? <= reach).then_some(delta)
+            (BaseSearchScope::of_delta(&delta)? <= reach).then_some(delta)
         })
     }
 

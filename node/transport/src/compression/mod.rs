@@ -55,9 +55,9 @@ use dfnode_tracker::{BlockDigest, MIN_BLOCK_BYTES, TaskId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
-pub use self::delta::{Base, DeltaRequest, DeltaScope};
-use self::delta_inputs::Finders;
-pub use self::delta_inputs::Versions;
+pub use self::delta::{Base, BaseSearchScope, DeltaRequest};
+pub use self::delta_inputs::BlockAndBaseReader;
+use self::delta_inputs::MatchFinderCache;
 use self::frame_cache::{Frames, Key, Slot};
 use self::link_speed::LinkSpeed;
 use self::sampling::{FrameKind, Sampling};
@@ -105,7 +105,7 @@ pub struct Compression {
 
 #[derive(Default)]
 struct State {
-    finders: Finders,
+    finders: MatchFinderCache,
     frames: Frames,
     link: LinkSpeed,
     sampling: Sampling,
@@ -160,10 +160,10 @@ impl Compression {
     pub async fn delta_for(
         &self,
         of: DeltaKey,
-        reach: DeltaScope,
+        reach: BaseSearchScope,
         digest: BlockDigest,
         length: usize,
-        versions: Option<impl Versions>,
+        versions: Option<impl BlockAndBaseReader>,
     ) -> Result<Bytes, NoDelta> {
         if !(self.is_enabled)() {
             return Err(NoDelta::Off);
@@ -214,13 +214,13 @@ impl Compression {
     async fn is_similar(
         &self,
         of: DeltaKey,
-        reach: DeltaScope,
+        reach: BaseSearchScope,
         length: usize,
-        versions: impl Versions,
+        versions: impl BlockAndBaseReader,
     ) -> bool {
         let shifts = match reach {
-            DeltaScope::InPlace => vec![0],
-            DeltaScope::Anywhere => {
+            BaseSearchScope::InPlace => vec![0],
+            BaseSearchScope::Anywhere => {
                 let finder = self.lock().finders.get(of, versions.length());
                 finder.likely_shifts(of.offset, versions.base_length())
             }
@@ -237,17 +237,17 @@ impl Compression {
     async fn make_delta(
         &self,
         of: DeltaKey,
-        reach: DeltaScope,
-        versions: impl Versions,
+        reach: BaseSearchScope,
+        versions: impl BlockAndBaseReader,
     ) -> Result<(Option<Bytes>, Duration), NoDelta> {
         let block = versions.read_block().await.ok_or(NoDelta::NoBase)?;
         let mut work = Duration::ZERO;
         let found = match reach {
-            DeltaScope::InPlace => Some(vec![Segment {
+            BaseSearchScope::InPlace => Some(vec![Segment {
                 length: block.len(),
                 from: of.offset,
             }]),
-            DeltaScope::Anywhere => {
+            BaseSearchScope::Anywhere => {
                 let finder = self.lock().finders.get(of, versions.length());
                 let (versions, block) = (versions.clone(), block.clone());
                 let search =
@@ -273,12 +273,12 @@ impl Compression {
         length: usize,
         old: impl Fn(Range<u64>) -> Option<Bytes> + Send + 'static,
     ) -> Option<(Bytes, BlockDigest)> {
-        let (input, reach) = (delta.clone(), DeltaScope::of_delta(&delta)?);
+        let (input, reach) = (delta.clone(), BaseSearchScope::of_delta(&delta)?);
         let apply = move || delta::apply(&input, of.offset, length, old);
         let (block, digest) = self.in_background(apply).await?;
         let (mut state, key) = (self.lock(), Key::Delta(of, reach, digest.0));
         if is_small(&delta, length) {
-            for served in DeltaScope::ALL.into_iter().filter(|it| *it >= reach) {
+            for served in BaseSearchScope::ALL.into_iter().filter(|it| *it >= reach) {
                 state
                     .sampling
                     .note((of.task, FrameKind::Delta(of.base, served)), true);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dfnode_tracker::TaskId;
 
-use super::{Base, DeltaScope};
+use super::{Base, BaseSearchScope};
 
 /// After this many blocks in a row whose frames did not pay, a file is only sampled.
 const MAX_MISSES: u32 = 6;
@@ -20,7 +20,7 @@ type File = (TaskId, FrameKind);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FrameKind {
     Compressed,
-    Delta(Base, DeltaScope),
+    Delta(Base, BaseSearchScope),
     /// Deltas of the blocks beyond the end of the base, which are often all new.
     Appended(Base),
 }

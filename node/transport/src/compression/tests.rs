@@ -5,7 +5,7 @@ use std::future::ready;
 use dfnode_gossip::Now;
 use dfnode_tracker::{BlockIndex, VersionId, wire};
 
-use super::DeltaScope::{Anywhere, InPlace};
+use super::BaseSearchScope::{Anywhere, InPlace};
 use super::*;
 use crate::fuzzing::reader;
 
@@ -43,14 +43,14 @@ impl InMemory {
         self,
         node: &Compression,
         of: DeltaKey,
-        reach: DeltaScope,
+        reach: BaseSearchScope,
     ) -> Result<Bytes, NoDelta> {
         let (digest, length) = (BlockDigest::of(&self.new), self.new.len());
         node.delta_for(of, reach, digest, length, Some(self)).await
     }
 }
 
-impl Versions for InMemory {
+impl BlockAndBaseReader for InMemory {
     fn length(&self) -> u64 {
         self.new.len() as u64
     }

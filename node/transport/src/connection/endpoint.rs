@@ -22,7 +22,7 @@ use ring::hmac;
 use tokio_util::sync::CancellationToken;
 
 use super::handshakes::MAX_PENDING;
-use super::quinn_tasks::Drivers;
+use super::quinn_tasks::CancellableRuntime;
 use crate::crypto::tls::TlsConfigs;
 use crate::identity::Identity;
 use crate::net::demux::Demux;
@@ -89,7 +89,7 @@ pub(crate) fn start(
 
     let mut config = endpoint_config(identity);
     config.grease_quic_bit(false);
-    let runtime = Arc::new(Drivers(ended));
+    let runtime = Arc::new(CancellableRuntime(ended));
     let mut endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, runtime)?;
     endpoint.set_default_client_config(client);
     Ok(endpoint)

@@ -26,9 +26,9 @@ pub(crate) fn with_driver<T>(open: impl FnOnce() -> T) -> (T, Option<JoinHandle<
 
 /// quinn's runtime for tokio, whose tasks end when the token fires.
 #[derive(Debug)]
-pub(crate) struct Drivers(pub(crate) CancellationToken);
+pub(crate) struct CancellableRuntime(pub(crate) CancellationToken);
 
-impl Runtime for Drivers {
+impl Runtime for CancellableRuntime {
     fn spawn(&self, driver: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let ended = self.0.clone();
         let task = tokio::spawn(async move {

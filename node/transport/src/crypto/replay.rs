@@ -36,7 +36,7 @@ pub(crate) struct SenderSession {
 /// Two generations approximate LRU eviction: when `young` is full, it replaces `old`. Each packet moves its sender to
 /// `young`.
 #[derive(Debug, Default)]
-pub(crate) struct SeenCounters {
+pub(crate) struct ReplayFilter {
     young: HashMap<PeerId, SenderHistory>,
     old: HashMap<PeerId, SenderHistory>,
 }
@@ -59,7 +59,7 @@ struct ReplayWindow {
     received: [u64; WORDS],
 }
 
-impl SeenCounters {
+impl ReplayFilter {
     /// Whether this counter was already received or is older than the window.
     pub(crate) fn has(&self, sender: &SenderSession, counter: u64) -> bool {
         self.record(&sender.from)
@@ -239,7 +239,7 @@ mod tests {
         fn each_counter_passes_once_as_in_a_set(
             counters in proptest::collection::vec((0_u64..3, 0_u64..700), 1..600),
         ) {
-            let mut seen = SeenCounters::default();
+            let mut seen = ReplayFilter::default();
             let mut received = BTreeSet::new();
             let mut base = 0;
             for (advance, offset) in counters {
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn the_maximum_counter_does_not_overflow() {
-        let mut seen = SeenCounters::default();
+        let mut seen = ReplayFilter::default();
         assert!(seen.note(NOW, sender(1, 1), 0, addr(1)));
         assert!(seen.note(NOW, sender(1, 1), u64::MAX, addr(1)));
         assert!(!seen.note(NOW, sender(1, 1), u64::MAX, addr(1)));
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn old_starts_neither_replay_nor_move_addresses() {
-        let mut seen = SeenCounters::default();
+        let mut seen = ReplayFilter::default();
         let later = NOW + ALIVE;
         assert!(seen.note(NOW, sender(1, 1), 5, addr(1)));
         assert!(seen.note(later, sender(1, 2), 5, addr(2)));
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn restarts_at_advertised_addresses_take_over_immediately() {
-        let mut seen = SeenCounters::default();
+        let mut seen = ReplayFilter::default();
         let (old, new, peer) = (sender(1, 1), sender(1, 2), sender(1, 1).from);
         assert!(seen.note(NOW, old, 5, addr(1)));
         assert!(seen.note(NOW, new, 0, addr(2)));
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn replays_cannot_move_a_live_senders_address() {
-        let mut seen = SeenCounters::default();
+        let mut seen = ReplayFilter::default();
         let (live, peer) = (sender(1, 1), sender(1, 1).from);
         assert!(seen.note(NOW, live, 5, addr(1)));
         for recorded in 2..100 {
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn another_start_takes_over_after_silence() {
-        let mut seen = SeenCounters::default();
+        let mut seen = ReplayFilter::default();
         let (old, new) = (sender(1, 1), sender(1, 2));
         assert!(seen.note(NOW, old, 5, addr(1)));
         assert!(seen.note(NOW, new, 0, addr(2)));
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn the_bounded_table_keeps_active_senders() {
-        let mut seen = SeenCounters::default();
+        let mut seen = ReplayFilter::default();
         let faithful = sender(u32::MAX, 1);
         for number in 0..100_000 {
             seen.note(NOW, sender(number, 1), 1, addr(1));

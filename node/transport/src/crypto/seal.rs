@@ -15,7 +15,7 @@ use dfnode_gossip::PeerId;
 use parking_lot::Mutex;
 use ring::aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, Tag, UnboundKey};
 
-use super::replay::{SeenCounters, SenderSession};
+use super::replay::{ReplayFilter, SenderSession};
 use crate::cluster_key::ClusterKeys;
 
 const KEY_CONTEXT: &str = "dfnode 1 sealed packets";
@@ -94,7 +94,7 @@ pub(crate) struct Seal {
     counter: AtomicU64,
     sealing: LessSafeKey,
     accepted: Vec<[u8; 32]>,
-    seen: Mutex<SeenCounters>,
+    seen: Mutex<ReplayFilter>,
 }
 
 impl Seal {

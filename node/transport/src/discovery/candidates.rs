@@ -88,11 +88,11 @@ struct AddressEntry {
     found_by: FoundBy,
     due: Now,
     failures: u32,
-    state: State,
+    state: DialState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum DialState {
     Due,
     Trying,
     Member,
@@ -128,7 +128,7 @@ impl Candidates {
             found_by,
             due: now,
             failures: 0,
-            state: State::Due,
+            state: DialState::Due,
         };
         self.entries.insert(addr, entry);
         self.due = Some(self.due.map_or(now, |due| due.min(now)));
@@ -150,8 +150,8 @@ impl Candidates {
     pub(crate) fn set_alone(&mut self, now: Now, alone: bool) {
         if alone && !self.alone {
             for entry in self.entries.values_mut() {
-                if entry.state == State::Member {
-                    entry.state = State::Due;
+                if entry.state == DialState::Member {
+                    entry.state = DialState::Due;
                     entry.due = now;
                     entry.failures = 0;
                 }
@@ -171,12 +171,12 @@ impl Candidates {
         };
         match tried {
             Tried::Member => {
-                entry.state = State::Member;
+                entry.state = DialState::Member;
                 entry.failures = 0;
             }
-            Tried::Myself => entry.state = State::Myself,
+            Tried::Myself => entry.state = DialState::Myself,
             Tried::Failed => {
-                entry.state = State::Due;
+                entry.state = DialState::Due;
                 entry.due = now + entry.backoff().mul_f64(jitter);
                 entry.failures = entry.failures.saturating_add(1);
             }
@@ -193,9 +193,9 @@ impl Candidates {
         let (addr, entry) = self
             .entries
             .iter_mut()
-            .filter(|(_, entry)| entry.state == State::Due && entry.due <= now)
+            .filter(|(_, entry)| entry.state == DialState::Due && entry.due <= now)
             .min_by_key(|(_, entry)| (entry.failures, entry.found_by, entry.due))?;
-        entry.state = State::Trying;
+        entry.state = DialState::Trying;
         self.last_try = Some(now);
         let candidate = Candidate {
             addr: *addr,
@@ -218,7 +218,7 @@ impl Candidates {
         let count = self.pings.waiting.len().min(PINGS);
         let is_due = |addr: &SocketAddr| {
             let entry = self.entries.get(addr);
-            entry.is_some_and(|entry| entry.state == State::Due)
+            entry.is_some_and(|entry| entry.state == DialState::Due)
         };
         self.pings.waiting.drain(..count).filter(is_due).collect()
     }
@@ -260,7 +260,7 @@ impl Candidates {
         let waiting = self
             .entries
             .values()
-            .filter(|entry| entry.state == State::Due);
+            .filter(|entry| entry.state == DialState::Due);
         self.due = waiting.map(|entry| entry.due).min();
     }
 
@@ -273,7 +273,7 @@ impl Candidates {
         let worst = self
             .entries
             .iter()
-            .filter(|(_, entry)| entry.state == State::Due && entry.failures > 0)
+            .filter(|(_, entry)| entry.state == DialState::Due && entry.failures > 0)
             .max_by_key(|(_, entry)| (entry.found_by, entry.failures))
             .map(|(addr, _)| *addr);
         worst.is_some_and(|addr| self.entries.remove(&addr).is_some())

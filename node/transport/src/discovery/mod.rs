@@ -78,7 +78,7 @@ pub struct Discovery {
     file: Option<JoinFile>,
     file_targets: BTreeSet<JoinTarget>,
     outcomes: Outcomes,
-    lookups: JoinSet<Lookup>,
+    lookups: JoinSet<ResolvedTarget>,
     lookup_permits: Arc<Semaphore>,
     /// Whether the warning about too many addresses has been logged.
     is_full: bool,
@@ -89,7 +89,7 @@ pub struct Discovery {
 
 /// The result of resolving a target.
 #[derive(Debug)]
-struct Lookup {
+struct ResolvedTarget {
     target: JoinTarget,
     found_by: FoundBy,
     addrs: io::Result<BTreeSet<SocketAddr>>,
@@ -231,7 +231,7 @@ impl Discovery {
         !self.lookups.is_empty()
     }
 
-    fn resolved(&mut self, lookup: Lookup) {
+    fn resolved(&mut self, lookup: ResolvedTarget) {
         for addr in lookup.addrs.iter().flatten() {
             self.found(*addr, lookup.found_by);
         }
@@ -285,10 +285,10 @@ impl Discovery {
     }
 }
 
-async fn look_up(target: JoinTarget, found_by: FoundBy, permits: Arc<Semaphore>) -> Lookup {
+async fn look_up(target: JoinTarget, found_by: FoundBy, permits: Arc<Semaphore>) -> ResolvedTarget {
     let _permit = permits.acquire().await;
     let addrs = target.resolve().await;
-    Lookup {
+    ResolvedTarget {
         target,
         found_by,
         addrs,

@@ -1,7 +1,7 @@
 //! Encrypts and decrypts the [records](super::records) of one direction.
 //!
 //! The result depends on the record's number, so a record that is altered, repeated, dropped or moved fails to open.
-//! It also depends on the record's [`Kind`], so no record passes for one of another kind.
+//! It also depends on the record's [`RecordKind`], so no record passes for one of another kind.
 
 use std::array::from_fn;
 use std::io;
@@ -20,7 +20,7 @@ pub(super) type Secret = [u8; 32];
 
 /// What a record holds. The kind is not sent: the receiver knows which one is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RecordKind {
     /// The receiver has left TLS.
     Ready,
     /// A block's header.
@@ -43,7 +43,7 @@ enum Algorithm {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Suite {
     algorithm: Algorithm,
-    /// Whether the tag covers the record's [`Kind`].
+    /// Whether the tag covers the record's [`RecordKind`].
     pub(super) binds_kind: bool,
 }
 
@@ -102,7 +102,12 @@ impl Cipher {
     }
 
     /// Encrypts the next record's `content` into `text`, which has the same length.
-    pub(super) fn seal(&mut self, kind: Kind, content: &[u8], text: &mut [u8]) -> io::Result<Tag> {
+    pub(super) fn seal(
+        &mut self,
+        kind: RecordKind,
+        content: &[u8],
+        text: &mut [u8],
+    ) -> io::Result<Tag> {
         let (key, bound) = (self.next_key(), self.associated_data(kind));
         match self.suite.algorithm {
             Algorithm::Aegis => {
@@ -121,7 +126,7 @@ impl Cipher {
     }
 
     /// Decrypts the next record in place. Fails unless it was sealed as a `kind`.
-    pub(super) fn open(&mut self, kind: Kind, text: &mut [u8], tag: Tag) -> io::Result<()> {
+    pub(super) fn open(&mut self, kind: RecordKind, text: &mut [u8], tag: Tag) -> io::Result<()> {
         let (key, bound) = (self.next_key(), self.associated_data(kind));
         let opened = match self.suite.algorithm {
             Algorithm::Aegis => key.aegis().decrypt_in_place(text, &tag, bound).ok(),
@@ -136,13 +141,13 @@ impl Cipher {
     }
 
     /// The length is not included, because both ciphers authenticate it by themselves.
-    const fn associated_data(&self, kind: Kind) -> &'static [u8] {
+    const fn associated_data(&self, kind: RecordKind) -> &'static [u8] {
         match kind {
             _ if !self.suite.binds_kind => &[],
-            Kind::Ready => b"ready",
-            Kind::Header => b"header",
-            Kind::Payload => b"payload",
-            Kind::Answer => b"answer",
+            RecordKind::Ready => b"ready",
+            RecordKind::Header => b"header",
+            RecordKind::Payload => b"payload",
+            RecordKind::Answer => b"answer",
         }
     }
 

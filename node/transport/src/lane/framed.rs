@@ -6,14 +6,14 @@
 //! ```
 //!
 //! The header of a compressed block is followed, in the same record, by the payload's length (u32, little endian).
-//! From version 4 on, a record's tag covers its [`Kind`]. Version 5 allows [several lanes](super::scaling).
+//! From version 4 on, a record's tag covers its [`RecordKind`]. Version 5 allows [several lanes](super::scaling).
 
 use std::io;
 use std::pin::pin;
 
 use futures::future::poll_immediate;
 
-use super::cipher::{Cipher, Kind, Secret, Suite};
+use super::cipher::{Cipher, RecordKind, Secret, Suite};
 use super::protocol::{AnswerReader, BlockReader, BlockWriter, OutgoingBlock, Stream, TAKEN};
 use super::records::{RecordReader, RecordWriter};
 use crate::blocks::body::{BlockAnnouncement, Body, BodyError, ChunkSource};
@@ -50,11 +50,11 @@ pub(super) async fn start(
     // The sender waits for the receiver's first record. Otherwise the receiver's TLS could read past the handshake.
     if matches!(tls, rustls::Connection::Client(_)) {
         let mut reader = RecordReader::new(read, answers);
-        reader.read(Kind::Ready, &mut []).await?;
+        reader.read(RecordKind::Ready, &mut []).await?;
         Ok((reader, RecordWriter::new(write, blocks)))
     } else {
         let mut writer = RecordWriter::new(write, answers);
-        writer.write(&[(Kind::Ready, &[])]).await?;
+        writer.write(&[(RecordKind::Ready, &[])]).await?;
         Ok((RecordReader::new(read, blocks), writer))
     }
 }
@@ -63,15 +63,15 @@ impl BlockWriter for RecordWriter {
     async fn write_block(&mut self, outgoing: &OutgoingBlock) -> io::Result<()> {
         let header = encode_header(outgoing.block);
         let first = outgoing.slice(0, self.content_bytes()).await;
-        self.write(&[(Kind::Header, &header), (Kind::Payload, first)])
+        self.write(&[(RecordKind::Header, &header), (RecordKind::Payload, first)])
             .await?;
         let mut sent = first.len();
         while sent < outgoing.payload.len() {
             let next = outgoing.slice(sent, self.content_bytes());
             let Some(content) = outgoing.unwanted.run_until_cancelled(next).await else {
-                return self.write(&[(Kind::Payload, &[])]).await;
+                return self.write(&[(RecordKind::Payload, &[])]).await;
             };
-            self.write(&[(Kind::Payload, content)]).await?;
+            self.write(&[(RecordKind::Payload, content)]).await?;
             sent += content.len();
         }
         Ok(())
@@ -88,8 +88,8 @@ impl BlockWriter for RecordWriter {
         let headers: Vec<_> = run.iter().map(|it| encode_header(it.block)).collect();
         let mut contents = Vec::with_capacity(2 * run.len());
         for (header, outgoing) in headers.iter().zip(run) {
-            contents.push((Kind::Header, &header[..]));
-            contents.push((Kind::Payload, &outgoing.payload[..]));
+            contents.push((RecordKind::Header, &header[..]));
+            contents.push((RecordKind::Payload, &outgoing.payload[..]));
         }
         self.write(&contents).await
     }
@@ -98,23 +98,27 @@ impl BlockWriter for RecordWriter {
 impl AnswerReader for RecordReader {
     async fn read_answer(&mut self) -> io::Result<u8> {
         let mut answer = [0];
-        self.read(Kind::Answer, &mut answer).await?;
+        self.read(RecordKind::Answer, &mut answer).await?;
         Ok(answer[0])
     }
 }
 
 /// The answers that have yet to be sent.
-struct PendingAcks {
+struct UnsentAcks {
     writer: RecordWriter,
     owed: Vec<u8>,
     /// The payload bytes of the blocks that have begun since the last answer was sent.
     bytes: usize,
 }
 
-impl PendingAcks {
+impl UnsentAcks {
     async fn send(&mut self) -> io::Result<()> {
         if !self.owed.is_empty() {
-            let contents: Vec<_> = self.owed.chunks(1).map(|it| (Kind::Answer, it)).collect();
+            let contents: Vec<_> = self
+                .owed
+                .chunks(1)
+                .map(|it| (RecordKind::Answer, it))
+                .collect();
             self.writer.write(&contents).await?;
             self.owed.clear();
             self.bytes = 0;
@@ -126,7 +130,7 @@ impl PendingAcks {
 /// The receiving end.
 pub(super) struct Reader {
     blocks: RecordReader,
-    answers: PendingAcks,
+    answers: UnsentAcks,
     /// The payload bytes of the current block that are still to come.
     remaining: usize,
     /// Whether a record failed. Anybody on the path can cause that, so it ends the lane and blames nobody.
@@ -137,7 +141,7 @@ impl Reader {
     pub(super) const fn new(blocks: RecordReader, answers: RecordWriter) -> Self {
         Self {
             blocks,
-            answers: PendingAcks {
+            answers: UnsentAcks {
                 writer: answers,
                 owed: Vec::new(),
                 bytes: 0,
@@ -166,7 +170,7 @@ impl BlockReader for Reader {
     async fn header(&mut self) -> Result<Option<BlockAnnouncement>, Close> {
         let mut buffer = [0; HEADER_BYTES + size_of::<u32>()];
         let read = async {
-            let mut read = pin!(self.blocks.read(Kind::Header, &mut buffer));
+            let mut read = pin!(self.blocks.read(RecordKind::Header, &mut buffer));
             if let Some(record) = poll_immediate(&mut read).await {
                 return record.map(decode_header);
             }
@@ -205,14 +209,17 @@ impl BlockReader for Reader {
     }
 
     async fn skip_some(&mut self) -> Result<(), BodyError> {
-        let read = self.blocks.skip_some(Kind::Payload).await;
+        let read = self.blocks.skip_some(RecordKind::Payload).await;
         self.count(&read).map(drop)
     }
 }
 
 impl ChunkSource for Reader {
     async fn next(&mut self, body: &mut Body) -> Result<(), BodyError> {
-        let read = self.blocks.read_some(Kind::Payload, body.unfilled()).await;
+        let read = self
+            .blocks
+            .read_some(RecordKind::Payload, body.unfilled())
+            .await;
         body.advance(self.count(&read)?);
         Ok(())
     }

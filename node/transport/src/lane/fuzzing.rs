@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
-use super::cipher::{Cipher, Kind, Secret, Suite};
+use super::cipher::{Cipher, RecordKind, Secret, Suite};
 use super::framed::{Reader, decode_header, encode_header};
 use super::protocol::{BlockReader as _, NOT_TAKEN};
 use super::receive::skip;
@@ -26,7 +26,7 @@ const SECRET: Secret = [7; 32];
 const MAX_RECORDS: usize = 32;
 const MAX_WRITES: usize = 64;
 
-type Record = (Kind, Vec<u8>);
+type Record = (RecordKind, Vec<u8>);
 /// A block whose header was accepted, with its payload if all of that was.
 type Received = (BlockHeader, Option<Vec<u8>>);
 
@@ -117,7 +117,12 @@ fn script(input: &mut Input<'_>) -> Vec<Record> {
             }
             3 => (bytes.to_vec(), false),
             stray => {
-                let kinds = [Kind::Ready, Kind::Header, Kind::Payload, Kind::Answer];
+                let kinds = [
+                    RecordKind::Ready,
+                    RecordKind::Header,
+                    RecordKind::Payload,
+                    RecordKind::Answer,
+                ];
                 records.push((kinds[usize::from(stray) - 4], bytes.to_vec()));
                 continue;
             }
@@ -131,11 +136,11 @@ fn script(input: &mut Input<'_>) -> Vec<Record> {
         };
         let compressed = is_compressed.then(|| number(payload.len()));
         records.push((
-            Kind::Header,
+            RecordKind::Header,
             encode_header(BlockAnnouncement { header, compressed }),
         ));
         let parts = payload.chunks(payload.len() / usize::from(parts % 4 + 1) + 1);
-        records.extend(parts.map(|part| (Kind::Payload, part.to_vec())));
+        records.extend(parts.map(|part| (RecordKind::Payload, part.to_vec())));
     }
     records
 }
@@ -179,16 +184,16 @@ async fn receive(
 /// The blocks that a receiver must get from `records`.
 fn model(records: &[Record], suite: Suite, is_wanted: impl Fn(usize) -> bool) -> Vec<Received> {
     let mut records = records.iter();
-    let mut next = |due: Kind| {
+    let mut next = |due: RecordKind| {
         let (kind, content) = records.next()?;
         let opens = (*kind == due || !suite.binds_kind) && content.len() <= MAX_RECORD_BYTES;
         opens.then_some(content)
     };
     let mut received = Vec::new();
-    while let Some(Ok(Some(block))) = next(Kind::Header).map(|header| decode_header(header)) {
+    while let Some(Ok(Some(block))) = next(RecordKind::Header).map(|header| decode_header(header)) {
         let (mut payload, length) = (Vec::new(), block.payload_bytes());
         while payload.len() < length {
-            match next(Kind::Payload) {
+            match next(RecordKind::Payload) {
                 Some(part) if part.is_empty() => break,
                 Some(part) if payload.len() + part.len() <= length => payload.extend(part),
                 Some(_) | None => {

@@ -10,11 +10,11 @@ use super::connection::Lane;
 use super::protocol::OutgoingBlock;
 use crate::blocks::body::BlockAnnouncement;
 use crate::blocks::stream::SendBlockError;
-use crate::blocks::throttle::{Backlog, Throttle};
+use crate::blocks::throttle::{Throttle, UndeliveredBlockCounts};
 
 /// The state of the outgoing lane.
 #[derive(Clone, Debug)]
-pub(super) enum Outgoing {
+pub(super) enum OutgoingLaneState {
     /// No block has needed a lane yet.
     Unused,
     /// The lane was closed for lack of blocks, and the next one opens another.
@@ -31,10 +31,10 @@ pub(super) enum Outgoing {
 /// A link's lanes.
 #[derive(Debug)]
 pub(crate) struct Lanes {
-    pub(super) outgoing: watch::Sender<Outgoing>,
+    pub(super) outgoing: watch::Sender<OutgoingLaneState>,
     /// Passes incoming lanes to the task that reads them.
     entered: mpsc::Sender<Lane>,
-    pub(crate) backlog: Backlog,
+    pub(crate) backlog: UndeliveredBlockCounts,
     /// Whether a block has asked for the lane since the last [`Lanes::close_if_idle`].
     is_used: AtomicBool,
 }
@@ -43,9 +43,9 @@ impl Lanes {
     pub(crate) fn new() -> (Self, mpsc::Receiver<Lane>) {
         let (entered, lanes_of_peer) = mpsc::channel(1);
         let lanes = Self {
-            outgoing: watch::Sender::new(Outgoing::Unused),
+            outgoing: watch::Sender::new(OutgoingLaneState::Unused),
             entered,
-            backlog: Backlog::default(),
+            backlog: UndeliveredBlockCounts::default(),
             is_used: AtomicBool::new(false),
         };
         (lanes, lanes_of_peer)
@@ -74,9 +74,11 @@ impl Lanes {
     /// Whether the outgoing lane is open or idle, and carries compressed blocks.
     pub(crate) fn carries_compressed(&self) -> bool {
         match &*self.outgoing.borrow() {
-            Outgoing::Open(jobs) => jobs.carries_compressed,
-            Outgoing::Idle { carries_compressed } => *carries_compressed,
-            Outgoing::Unused | Outgoing::Opening | Outgoing::Closed => false,
+            OutgoingLaneState::Open(jobs) => jobs.carries_compressed,
+            OutgoingLaneState::Idle { carries_compressed } => *carries_compressed,
+            OutgoingLaneState::Unused | OutgoingLaneState::Opening | OutgoingLaneState::Closed => {
+                false
+            }
         }
     }
 
@@ -85,13 +87,13 @@ impl Lanes {
     pub(super) fn close_if_idle(&self) -> bool {
         self.outgoing.send_if_modified(|outgoing| {
             let was_used = self.is_used.swap(false, Ordering::Relaxed);
-            let Outgoing::Open(jobs) = outgoing else {
+            let OutgoingLaneState::Open(jobs) = outgoing else {
                 return false;
             };
             let is_idle = !was_used && self.backlog.is_empty();
             if is_idle {
                 let carries_compressed = jobs.carries_compressed;
-                *outgoing = Outgoing::Idle { carries_compressed };
+                *outgoing = OutgoingLaneState::Idle { carries_compressed };
             }
             is_idle
         })
@@ -106,7 +108,7 @@ impl Lanes {
 
     #[cfg(test)]
     pub(crate) fn is_idle(&self) -> bool {
-        matches!(*self.outgoing.borrow(), Outgoing::Idle { .. })
+        matches!(*self.outgoing.borrow(), OutgoingLaneState::Idle { .. })
     }
 
     /// Queues an incoming lane, or drops it if one is already queued.
@@ -116,26 +118,32 @@ impl Lanes {
 
     /// Wakes all senders that wait for a lane, because the link has ended.
     pub(crate) fn close(&self) {
-        self.outgoing.send_replace(Outgoing::Closed);
+        self.outgoing.send_replace(OutgoingLaneState::Closed);
     }
 
     async fn jobs(&self) -> Option<BlockQueue> {
         self.outgoing.send_if_modified(|outgoing| {
             self.is_used.store(true, Ordering::Relaxed);
-            let is_first = matches!(outgoing, Outgoing::Unused | Outgoing::Idle { .. });
+            let is_first = matches!(
+                outgoing,
+                OutgoingLaneState::Unused | OutgoingLaneState::Idle { .. }
+            );
             if is_first {
-                *outgoing = Outgoing::Opening;
+                *outgoing = OutgoingLaneState::Opening;
             }
             is_first
         });
         let mut outgoing = self.outgoing.subscribe();
         match &*outgoing
-            .wait_for(|outgoing| !matches!(outgoing, Outgoing::Opening))
+            .wait_for(|outgoing| !matches!(outgoing, OutgoingLaneState::Opening))
             .await
             .ok()?
         {
-            Outgoing::Open(jobs) => Some(jobs.clone()),
-            Outgoing::Unused | Outgoing::Idle { .. } | Outgoing::Opening | Outgoing::Closed => None,
+            OutgoingLaneState::Open(jobs) => Some(jobs.clone()),
+            OutgoingLaneState::Unused
+            | OutgoingLaneState::Idle { .. }
+            | OutgoingLaneState::Opening
+            | OutgoingLaneState::Closed => None,
         }
     }
 }
@@ -151,12 +159,12 @@ pub(super) struct BlockQueue {
 #[derive(Debug)]
 pub(super) struct QueuedBlock {
     pub(super) outgoing: OutgoingBlock,
-    pub(super) answer: AckSender,
+    pub(super) answer: AckWaiter,
 }
 
 /// Where the receiver's answer to a block goes.
 #[derive(Debug)]
-pub(super) struct AckSender {
+pub(super) struct AckWaiter {
     pub(super) outcome: oneshot::Sender<Result<(), SendBlockError>>,
     /// Cancelled when either side gives the block up.
     pub(super) unwanted: CancellationToken,
@@ -183,7 +191,7 @@ impl QueuedBlock {
                 unwanted: unwanted.clone(),
                 throttle,
             },
-            answer: AckSender { outcome, unwanted },
+            answer: AckWaiter { outcome, unwanted },
         };
         let outcome = async move {
             let _taken_back = taken_back;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::Instant;
 
-use super::cipher::{Cipher, Kind, TAG_BYTES, Tag};
+use super::cipher::{Cipher, RecordKind, TAG_BYTES, Tag};
 
 /// The longest content of a record. Shorter ones cost more system calls and packets; longer ones would leave the
 /// processor's cache before they are decrypted and hashed.
@@ -52,7 +52,7 @@ impl RecordWriter {
     }
 
     /// Sends one record for each of `contents`, all in one write.
-    pub(super) async fn write(&mut self, contents: &[(Kind, &[u8])]) -> io::Result<()> {
+    pub(super) async fn write(&mut self, contents: &[(RecordKind, &[u8])]) -> io::Result<()> {
         let total: usize = contents
             .iter()
             .map(|(_, content)| PREFIX_BYTES + content.len())
@@ -79,7 +79,7 @@ impl RecordWriter {
 /// Fills `record`, which is [`PREFIX_BYTES`] longer than `content`.
 pub(super) fn seal(
     cipher: &mut Cipher,
-    kind: Kind,
+    kind: RecordKind,
     content: &[u8],
     record: &mut [u8],
 ) -> io::Result<()> {
@@ -129,7 +129,7 @@ impl RecordReader {
     /// Reads a whole record into the start of `buffer`, and returns its content.
     pub(super) async fn read<'a>(
         &mut self,
-        kind: Kind,
+        kind: RecordKind,
         buffer: &'a mut [u8],
     ) -> io::Result<&'a [u8]> {
         loop {
@@ -143,7 +143,7 @@ impl RecordReader {
     /// record's length once it is whole and authentic. Cancel safe.
     pub(super) async fn read_some(
         &mut self,
-        kind: Kind,
+        kind: RecordKind,
         buffer: &mut [u8],
     ) -> io::Result<Option<usize>> {
         let record = self.current().await?;
@@ -166,7 +166,7 @@ impl RecordReader {
 
     /// Like [`Self::read_some`], but drops the content. The record is opened all the same, because its length decides
     /// where the block ends. Not cancel safe.
-    pub(super) async fn skip_some(&mut self, kind: Kind) -> io::Result<Option<usize>> {
+    pub(super) async fn skip_some(&mut self, kind: RecordKind) -> io::Result<Option<usize>> {
         let length = self.current().await?.length;
         let mut text = self.skipped.take().unwrap_or_else(|| Buffer::new(length));
         let read = self.read_some(kind, &mut text).await?;

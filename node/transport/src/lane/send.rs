@@ -12,7 +12,7 @@ use tokio::try_join;
 
 use super::connection::{Lane, LaneHandshaker, LaneStream};
 use super::protocol::{AnswerReader, BlockWriter, NOT_TAKEN, TAKEN};
-use super::queue::{AckSender, BlockQueue, Outgoing, QueuedBlock};
+use super::queue::{AckWaiter, BlockQueue, OutgoingLaneState, QueuedBlock};
 use super::scaling::{LaneScaler, LaneSpeed};
 use crate::blocks::stream::SendBlockError;
 use crate::connection::close::Close;
@@ -34,7 +34,7 @@ pub(crate) async fn open(link: Link, opener: LaneHandshaker) -> Result<(), Close
     let lanes = async {
         let mut state = outgoing.subscribe();
         while state
-            .wait_for(|outgoing| matches!(outgoing, Outgoing::Opening))
+            .wait_for(|outgoing| matches!(outgoing, OutgoingLaneState::Opening))
             .await
             .is_ok()
         {
@@ -45,9 +45,9 @@ pub(crate) async fn open(link: Link, opener: LaneHandshaker) -> Result<(), Close
                 tracing::debug!(peer = %link.peer().short(), %error, "TCP failed; sending blocks over QUIC");
                 opener.budget.count_fallback();
             }
-            outgoing.send_replace(Outgoing::Closed);
+            outgoing.send_replace(OutgoingLaneState::Closed);
             sleep(RETRY_DELAY).await;
-            outgoing.send_replace(Outgoing::Unused);
+            outgoing.send_replace(OutgoingLaneState::Unused);
         }
     };
     tokio::select! {
@@ -64,11 +64,11 @@ async fn serve(link: &Link, opener: &LaneHandshaker) -> io::Result<()> {
     let lane = if let Ok(connected) = timeout(OPEN_TIMEOUT, &mut connecting).await {
         connected?
     } else {
-        outgoing.send_replace(Outgoing::Closed);
+        outgoing.send_replace(OutgoingLaneState::Closed);
         timeout(ADMISSION_TIMEOUT, connecting).await??
     };
     let (queue, jobs) = mpsc::channel(MAX_BLOCK_STREAMS as usize);
-    outgoing.send_replace(Outgoing::Open(BlockQueue {
+    outgoing.send_replace(OutgoingLaneState::Open(BlockQueue {
         queue,
         carries_compressed: matches!(lane.wire, LaneStream::Framed(..)),
     }));
@@ -173,7 +173,7 @@ async fn send_blocks(lane: Lane, feed: LaneFeeder<'_, impl FnMut(Duration)>) -> 
 async fn write_blocks(
     writer: &mut impl BlockWriter,
     mut feed: LaneFeeder<'_, impl FnMut(Duration)>,
-    asked: mpsc::Sender<AckSender>,
+    asked: mpsc::Sender<AckWaiter>,
 ) -> io::Result<()> {
     let (mut run, mut bytes) = (Vec::new(), 0);
     let mut next = feed.next().await;
@@ -209,9 +209,9 @@ async fn write_blocks(
 /// Reads the responses: one per block, in order.
 async fn read_answers(
     reader: &mut impl AnswerReader,
-    mut awaited: mpsc::Receiver<AckSender>,
+    mut awaited: mpsc::Receiver<AckWaiter>,
 ) -> io::Result<()> {
-    while let Some(AckSender { outcome, unwanted }) = awaited.recv().await {
+    while let Some(AckWaiter { outcome, unwanted }) = awaited.recv().await {
         // If only TCP is blocked, the peer cancels long before TCP times out. Its next requests must not wait on this
         // lane.
         let stuck = async {

@@ -25,7 +25,7 @@ use tokio_rustls::TlsConnector;
 
 pub(super) use self::extended_probe::answer;
 pub use self::extended_probe::{MAX_TARGETS, Visit};
-pub(super) use self::probe_limits::{Visitors, is_visit};
+pub(super) use self::probe_limits::{IncomingProbes, is_visit};
 use super::Transport;
 use super::identity::Identity;
 use crate::connection::{endpoint, key_proof};

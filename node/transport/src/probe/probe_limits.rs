@@ -18,12 +18,12 @@ const MAX_STRANGERS: usize = 16;
 
 /// The state of the accepting side.
 #[derive(Debug)]
-pub(crate) struct Visitors {
+pub(crate) struct IncomingProbes {
     pub(super) permits: Semaphore,
     pub(super) strangers: Mutex<VecDeque<SocketAddr>>,
 }
 
-impl Visitors {
+impl IncomingProbes {
     pub(crate) fn new() -> Self {
         Self {
             permits: Semaphore::new(MAX_VISITS),

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use dfnode_base::limits::{Limiter, Meter};
+use dfnode_base::limits::{Limiter, TransferLimiter};
 
 use super::blocks::block;
 use super::*;
@@ -11,9 +11,12 @@ use super::*;
 fn throttle(limiter: &Limiter) -> (Throttle, Arc<AtomicU64>) {
     let charged = Arc::new(AtomicU64::new(0));
     let sum = Arc::clone(&charged);
-    let throttle = Throttle::new(Arc::new(Meter::new(limiter.clone())), move |bytes| {
-        sum.fetch_add(bytes, Ordering::Relaxed);
-    });
+    let throttle = Throttle::new(
+        Arc::new(TransferLimiter::new(limiter.clone())),
+        move |bytes| {
+            sum.fetch_add(bytes, Ordering::Relaxed);
+        },
+    );
     (throttle, charged)
 }
 

@@ -27,7 +27,7 @@ const SLOW_HASH_BYTES_PER_SEC: u64 = 50_000_000;
 pub(in crate::serve) struct Mismatch;
 
 /// The check of one response. Each chunk passes through [`Self::hold`] and [`Self::release`].
-pub(in crate::serve) struct WholeFile {
+pub(in crate::serve) struct DigestCheck {
     /// The digest in the file's name. Without one, the node may know a checksum from the source.
     named: Option<Digest>,
     length: u64,
@@ -52,7 +52,7 @@ enum HashState {
     Ended,
 }
 
-impl WholeFile {
+impl DigestCheck {
     pub(in crate::serve) const fn new(named: Option<Digest>, length: u64) -> Self {
         Self {
             named,
@@ -185,7 +185,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_check_releases_all_but_one_byte() {
-        let mut whole = WholeFile::new(Some(Digest::Sha256([1; 32])), 3);
+        let mut whole = DigestCheck::new(Some(Digest::Sha256([1; 32])), 3);
         let slowly = sleep(10 * DRIP_PERIOD).map(|()| Some(Hasher::new(&[Algorithm::Sha256])));
         whole.state = HashState::CatchingUp(tokio::spawn(slowly));
         whole.hold(Bytes::from_static(b"abc"), true, &mut None);

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_http::{Body, BodyError, OutageTimeout};
+use dfnode_http::{Body, BodyError, FallbackTimeout};
 use dfnode_node::get::{ByteStream, Fetch, GetError, SourcePolicy, StreamError};
 use dfnode_node::store::{ClientWriteGuard, WORTH_BYTES};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, VersionId};
@@ -30,12 +30,12 @@ use tokio::select;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-pub(super) use self::digest_holdback::WholeFile;
+pub(super) use self::digest_holdback::DigestCheck;
 use self::other_copy::ReplacementResponse;
-use self::retry::Retry;
+use self::retry::NodeRetryCondition;
 pub(crate) use self::same_content::Validator;
 use self::stall::{KEEP_ALIVE_BYTES, Stall, is_one_of_many};
-use self::upstream::{HasChanged, Upstream};
+use self::upstream::{ContentChanged, DirectRead};
 use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::user_accounting::ByteOrigins;
@@ -57,7 +57,7 @@ pub(crate) struct FailoverBody {
     node_bytes: u64,
     /// Number of bytes of a whole file that the client was given.
     sent_bytes: u64,
-    upstream: Option<Upstream>,
+    upstream: Option<DirectRead>,
     /// The last resort, which replaces both the node and `upstream`.
     twin: Option<Box<ReplacementResponse>>,
     /// The number and the hash of the bytes that the node had delivered when it last failed.
@@ -74,9 +74,9 @@ pub(crate) struct FailoverBody {
     stalls: u32,
     /// Present from the node's stall until its next bytes.
     stall: Option<Stall>,
-    retry: Retry,
+    retry: NodeRetryCondition,
     /// Present if the response is the whole file.
-    whole: Option<Box<WholeFile>>,
+    whole: Option<Box<DigestCheck>>,
     handover: ClientWriteGuard,
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct RetryRequest {
 
 impl Drop for FailoverBody {
     fn drop(&mut self) {
-        if self.whole.as_deref().is_some_and(WholeFile::is_in_doubt) {
+        if self.whole.as_deref().is_some_and(DigestCheck::is_in_doubt) {
             self.forbid_resumption();
         }
     }
@@ -119,7 +119,7 @@ impl FailoverBody {
         Self {
             handover,
             whole: (range == (0..source.length))
-                .then(|| Box::new(WholeFile::new(named, source.length))),
+                .then(|| Box::new(DigestCheck::new(named, source.length))),
             is_one_of_many: is_one_of_many(&source.request, &range),
             source,
             node: Some(node),
@@ -135,7 +135,7 @@ impl FailoverBody {
             trial: None,
             node_bytes: 0,
             sent_bytes: 0,
-            retry: Retry::Never,
+            retry: NodeRetryCondition::Never,
         }
     }
 
@@ -160,7 +160,7 @@ impl FailoverBody {
         // The node may still supply content that has a digest, so a slow upstream does not hold up the head.
         let has_node = failover.node.is_some() && failover.source.validator == Validator::Digest;
         let patience = if has_node {
-            OutageTimeout::LATE
+            FallbackTimeout::LATE
         } else {
             Duration::MAX
         };
@@ -170,7 +170,10 @@ impl FailoverBody {
             Err(_) => return Some(failover),
         }
         // An upstream without range support must send the whole response, which is relayed unless it can be checked.
-        let is_checked = failover.whole.as_deref().is_some_and(WholeFile::has_digest);
+        let is_checked = failover
+            .whole
+            .as_deref()
+            .is_some_and(DigestCheck::has_digest);
         (upstream.sends_range() || upstream.sends_whole() && is_checked).then_some(failover)
     }
 
@@ -210,7 +213,7 @@ impl FailoverBody {
     /// Once the node has failed, the rest of a small file is one chunk, so that none of it is sent before the check.
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, BodyError> {
         let first = self.next_unchecked().await?;
-        let is_checked = self.whole.as_deref().is_some_and(WholeFile::has_digest);
+        let is_checked = self.whole.as_deref().is_some_and(DigestCheck::has_digest);
         if !is_checked || self.node.is_some() || self.end > MAX_SMALL_FILE_BYTES {
             return Ok(first);
         }
@@ -228,7 +231,7 @@ impl FailoverBody {
         let has_upstream = self.source.get.source != SourcePolicy::Never;
         self.at -= self.whole.as_mut().filter(|_| has_upstream)?.take_back()?;
         self.source.shared.stats.fallbacks.add(1);
-        self.upstream = Some(Upstream::new(self.at..self.end, self.end));
+        self.upstream = Some(DirectRead::new(self.at..self.end, self.end));
         Some(())
     }
 
@@ -306,7 +309,7 @@ impl FailoverBody {
     /// Whether the node's `error` shows that the response cannot end right.
     fn is_invalidated_by(&self, error: &StreamError) -> bool {
         let is_unused = self.node_bytes == 0;
-        let is_harmless = if self.whole.as_deref().is_some_and(WholeFile::has_digest) {
+        let is_harmless = if self.whole.as_deref().is_some_and(DigestCheck::has_digest) {
             // The digest settles any doubt about the delivered bytes.
             is_unused || matches!(error, StreamError::Untrue)
         } else {
@@ -356,7 +359,7 @@ impl FailoverBody {
             let task = self.node.take().and_then(|node| node.task());
             self.retry = self.next_retry(error, task);
         }
-        let upstream = self.upstream.insert(Upstream::new(at..until, self.end));
+        let upstream = self.upstream.insert(DirectRead::new(at..until, self.end));
         if self.source.validator == Validator::Digest
             && matches!(
                 error,
@@ -428,12 +431,14 @@ impl FailoverBody {
             None => {
                 let silence = match &self.retry {
                     _ if self.trial.is_some() => stall_timeout,
-                    Retry::Later { at, .. } if self.end - self.at >= WORTH_BYTES => stall_timeout
-                        .max(at.saturating_duration_since(Instant::now()))
-                        .min(UPSTREAM_IDLE_TIMEOUT),
-                    Retry::Later { .. } | Retry::FreeSpace(_) | Retry::Never => {
-                        UPSTREAM_IDLE_TIMEOUT
+                    NodeRetryCondition::Later { at, .. } if self.end - self.at >= WORTH_BYTES => {
+                        stall_timeout
+                            .max(at.saturating_duration_since(Instant::now()))
+                            .min(UPSTREAM_IDLE_TIMEOUT)
                     }
+                    NodeRetryCondition::Later { .. }
+                    | NodeRetryCondition::FreeSpace(_)
+                    | NodeRetryCondition::Never => UPSTREAM_IDLE_TIMEOUT,
                 };
                 upstream.next(&self.source, silence).await
             }
@@ -441,7 +446,7 @@ impl FailoverBody {
         if let Ok(Some(bytes)) = &read {
             self.count_direct(bytes.len() as u64);
         }
-        read.or_else(|HasChanged| self.stay_with_node().map(|()| None))
+        read.or_else(|ContentChanged| self.stay_with_node().map(|()| None))
     }
 
     /// Counts bytes that the client gets from the upstream.

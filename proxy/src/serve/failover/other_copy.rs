@@ -21,7 +21,7 @@ const HAS_CHANGED: &str = "the upstream has another version by now";
 /// One response of the upstream with the whole file.
 pub(super) struct ReplacementResponse {
     date: HeaderValue,
-    sent: SentBytes,
+    sent: SentPrefixCheck,
     body: Option<Body>,
 }
 
@@ -45,7 +45,7 @@ impl FailoverBody {
         self.trial = None;
         self.twin = Some(Box::new(ReplacementResponse {
             date: date.clone(),
-            sent: SentBytes::new(length, hash),
+            sent: SentPrefixCheck::new(length, hash),
             body: None,
         }));
         true
@@ -98,13 +98,13 @@ async fn request(source: &RetryRequest, date: HeaderValue) -> Result<Body, BodyE
 }
 
 /// Compares the beginning of a body with the bytes that the client has.
-struct SentBytes {
+struct SentPrefixCheck {
     length: u64,
     hash: blake3::Hash,
     repeated: blake3::Hasher,
 }
 
-impl SentBytes {
+impl SentPrefixCheck {
     fn new(length: u64, hash: blake3::Hash) -> Self {
         Self {
             length,
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn only_a_body_with_the_same_beginning_goes_on() {
         let rest = |chunks: [&'static str; 3]| {
-            let mut sent = SentBytes::new(4, blake3::hash(b"abcd"));
+            let mut sent = SentPrefixCheck::new(4, blake3::hash(b"abcd"));
             chunks.map(|chunk| sent.strip(chunk.into()).ok())
         };
         let some = |text: &'static str| Some(Bytes::from(text));

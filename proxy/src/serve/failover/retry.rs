@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::FailoverBody;
-use super::upstream::Upstream;
+use super::upstream::DirectRead;
 
 /// Backoff before retrying a node whose source failed. Retrying matters because direct reads cost the upstream an extra
 /// copy.
 const NODE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(1));
 
 /// When to retry a failed node.
-pub(super) enum Retry {
+pub(super) enum NodeRetryCondition {
     Never,
     /// Once this host has free space for the file.
     FreeSpace(SpaceWatch),
@@ -31,15 +31,19 @@ pub(super) enum Retry {
 }
 
 impl FailoverBody {
-    pub(super) fn next_retry(&mut self, error: &StreamError, task: Option<TaskId>) -> Retry {
-        let before = std::mem::replace(&mut self.retry, Retry::Never);
+    pub(super) fn next_retry(
+        &mut self,
+        error: &StreamError,
+        task: Option<TaskId>,
+    ) -> NodeRetryCondition {
+        let before = std::mem::replace(&mut self.retry, NodeRetryCondition::Never);
         match (error, before) {
-            (StreamError::Get(GetError::NoSpace), Retry::FreeSpace(mut space)) => {
+            (StreamError::Get(GetError::NoSpace), NodeRetryCondition::FreeSpace(mut space)) => {
                 space.lost(self.node_bytes);
-                Retry::FreeSpace(space)
+                NodeRetryCondition::FreeSpace(space)
             }
             (StreamError::Get(GetError::NoSpace), _) => {
-                Retry::FreeSpace(self.source.shared.node.watch_space(task))
+                NodeRetryCondition::FreeSpace(self.source.shared.node.watch_space(task))
             }
             (
                 // This client's token may have expired while other clients have fresh ones.
@@ -53,13 +57,13 @@ impl FailoverBody {
                 before,
             ) => {
                 let earlier = match before {
-                    Retry::Later { earlier, .. } => earlier + 1,
-                    Retry::Never | Retry::FreeSpace(_) => 0,
+                    NodeRetryCondition::Later { earlier, .. } => earlier + 1,
+                    NodeRetryCondition::Never | NodeRetryCondition::FreeSpace(_) => 0,
                 };
                 let at = Instant::now() + NODE_BACKOFF.delay(earlier);
-                Retry::Later { at, earlier }
+                NodeRetryCondition::Later { at, earlier }
             }
-            _ => Retry::Never,
+            _ => NodeRetryCondition::Never,
         }
     }
 
@@ -88,15 +92,15 @@ impl FailoverBody {
         }
         let left = self.end - self.at;
         // If the upstream is failing, retry the node even for a small remainder.
-        let is_worth = left >= WORTH_BYTES || self.upstream.as_ref().is_some_and(Upstream::fails);
+        let is_worth = left >= WORTH_BYTES || self.upstream.as_ref().is_some_and(DirectRead::fails);
         if self.node.is_some() || !is_worth {
             return Ok(());
         }
         let source = &self.source;
         let is_due = match &mut self.retry {
-            Retry::Never => false,
-            Retry::FreeSpace(space) => space.is_there(source.length, left).await,
-            Retry::Later { at, .. } => Instant::now() >= *at,
+            NodeRetryCondition::Never => false,
+            NodeRetryCondition::FreeSpace(space) => space.is_there(source.length, left).await,
+            NodeRetryCondition::Later { at, .. } => Instant::now() >= *at,
         };
         if !is_due {
             return Ok(());
@@ -106,7 +110,7 @@ impl FailoverBody {
         match shared.client.download(source.get.clone(), remaining).await {
             Ok(mut node) => {
                 node.expect(source.version, source.length);
-                if matches!(self.retry, Retry::FreeSpace(_)) {
+                if matches!(self.retry, NodeRetryCondition::FreeSpace(_)) {
                     // Only space was missing. Switch now, or the node would read the same bytes in parallel.
                     if node.started().await.is_ok() {
                         self.go_back_to(Box::new(node));
@@ -115,7 +119,7 @@ impl FailoverBody {
                     self.trial = Some(Box::new(node));
                 }
             }
-            Err(_) => self.retry = Retry::Never,
+            Err(_) => self.retry = NodeRetryCondition::Never,
         }
         Ok(())
     }

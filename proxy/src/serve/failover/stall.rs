@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::BodyError;
 use dfnode_node::get::{ByteStream, SourcePolicy, StreamError};
-use dfnode_tracker::BackToSource;
+use dfnode_tracker::BackToSourceReason;
 use hyper::Request;
 use hyper::header::RANGE;
 use tokio::time::Instant;
 
-use super::upstream::Upstream;
+use super::upstream::DirectRead;
 use super::{FailoverBody, INITIAL_FAILOVER_BYTES, Validator};
 use crate::pull_stats::is_from_engine;
 use crate::s3::is_signed;
@@ -94,7 +94,7 @@ impl FailoverBody {
         let hooks = self.source.shared.node.hooks();
         let task = self.node.as_ref().and_then(|node| node.task());
         let is_allowed = hooks
-            .allow_back_to_source(task, BackToSource::Stall { waited, patience })
+            .allow_back_to_source(task, BackToSourceReason::Stall { waited, patience })
             .await;
         self.stall = Some(Stall {
             noticed,
@@ -132,7 +132,7 @@ impl FailoverBody {
         self.leave_node();
         self.delivered = self.node.as_ref().map(|node| node.delivered());
         let few = self.at..self.end.min(self.at + bytes);
-        self.upstream = self.has_upstream().then(|| Upstream::new(few, self.end));
+        self.upstream = self.has_upstream().then(|| DirectRead::new(few, self.end));
     }
 
     fn has_upstream(&self) -> bool {

@@ -28,7 +28,7 @@ const RETRIES: RetryPolicy = RetryPolicy::new(
 .lasting(Duration::ZERO, NO_BYTE_TIMEOUT);
 
 /// A direct read from the upstream. It bypasses the node, which may be stalled.
-pub(super) struct Upstream {
+pub(super) struct DirectRead {
     part: Option<UpstreamBody>,
     resume: Resume,
     /// Exclusive end of the client's range.
@@ -52,9 +52,9 @@ struct UpstreamBody {
 
 /// The upstream has other content, or does not confirm that it is the same. Retrying is pointless.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct HasChanged;
+pub(super) struct ContentChanged;
 
-impl Upstream {
+impl DirectRead {
     /// Reads `range`, or up to `end` if the upstream ignores ranges.
     pub(super) fn new(range: Range<u64>, end: u64) -> Self {
         Self {
@@ -115,7 +115,7 @@ impl Upstream {
         &mut self,
         source: &RetryRequest,
         silence: Duration,
-    ) -> Result<Option<Bytes>, HasChanged> {
+    ) -> Result<Option<Bytes>, ContentChanged> {
         let Some(part) = &mut self.part else {
             return self.request(source).await.map(|()| None);
         };
@@ -136,7 +136,7 @@ impl Upstream {
     }
 
     /// Makes one attempt to get a response with the missing bytes.
-    pub(super) async fn request(&mut self, source: &RetryRequest) -> Result<(), HasChanged> {
+    pub(super) async fn request(&mut self, source: &RetryRequest) -> Result<(), ContentChanged> {
         if let Some(pause) = self.pause.filter(|pause| !pause.is_zero()) {
             sleep(pause).await;
         }
@@ -177,7 +177,7 @@ enum RangeOutcome {
 
 impl RetryRequest {
     /// Requests `at..end` from the upstream.
-    async fn request_range(&self, at: u64, end: u64) -> Result<RangeOutcome, HasChanged> {
+    async fn request_range(&self, at: u64, end: u64) -> Result<RangeOutcome, ContentChanged> {
         let mut request = copy(&self.request);
         let mut set = |name: HeaderName, value| {
             if !is_signed(&self.request, &name) {
@@ -193,12 +193,12 @@ impl RetryRequest {
             Validator::Digest => {}
             Validator::Etag(etag) => set(IF_MATCH, etag),
             Validator::Date(date) => set(IF_UNMODIFIED_SINCE, date),
-            Validator::Unknown => return Err(HasChanged),
+            Validator::Unknown => return Err(ContentChanged),
         }
         match redirect::send(&self.shared.client, &self.origin, request).await {
             // The validator came without a redirect, and says nothing about another URL.
             Ok(last) if last.was_redirected() && self.validator != Validator::Digest => {
-                Err(HasChanged)
+                Err(ContentChanged)
             }
             Ok(last)
                 if !last.was_redirected() && last.answer.status() == StatusCode::UNAUTHORIZED =>
@@ -224,7 +224,7 @@ fn interpret(
     at: u64,
     length: u64,
     validator: &Validator,
-) -> Result<Option<UpstreamBody>, HasChanged> {
+) -> Result<Option<UpstreamBody>, ContentChanged> {
     let is_named = *validator == Validator::Digest;
     let first = match held(answer.status(), answer.headers()) {
         Held::Whole { .. } => None,
@@ -235,14 +235,18 @@ fn interpret(
                 StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE
             );
             return if is_other && !is_named {
-                Err(HasChanged)
+                Err(ContentChanged)
             } else {
                 Ok(None)
             };
         }
     };
     if !validator.holds(&answer, length) {
-        return if is_named { Ok(None) } else { Err(HasChanged) };
+        return if is_named {
+            Ok(None)
+        } else {
+            Err(ContentChanged)
+        };
     }
     let part = UpstreamBody {
         body: answer.into_body(),
@@ -275,7 +279,7 @@ mod tests {
         validator: &Validator,
         status: u16,
         headers: &[(&'static str, &'static str)],
-    ) -> Result<Option<u64>, HasChanged> {
+    ) -> Result<Option<u64>, ContentChanged> {
         let part = interpret(answer(status, headers), 10, 100, validator)?;
         Ok(part.map(|part| 10 - part.first))
     }
@@ -295,9 +299,13 @@ mod tests {
             &[("content-range", "bytes 10-99/*"), ("etag", "\"1\"")],
             &[range, ("etag", "\"1\""), ("content-encoding", "gzip")],
         ] {
-            assert_eq!(skip(&etag, 206, headers), Err(HasChanged), "{headers:?}");
+            assert_eq!(
+                skip(&etag, 206, headers),
+                Err(ContentChanged),
+                "{headers:?}"
+            );
         }
-        assert_eq!(skip(&etag, 412, &[]), Err(HasChanged));
+        assert_eq!(skip(&etag, 412, &[]), Err(ContentChanged));
         assert_eq!(skip(&etag, 503, &[]), Ok(None));
         for (range, skipped) in [("bytes 4-99/100", Some(6)), ("bytes 11-99/100", None)] {
             let elsewhere = ("content-range", range);
@@ -317,9 +325,12 @@ mod tests {
             skip(&date, 206, &[range, ("last-modified", DATE)]),
             Ok(Some(0))
         );
-        assert_eq!(skip(&date, 206, &[range, later]), Err(HasChanged));
-        assert_eq!(skip(&date, 206, &[range]), Err(HasChanged));
-        assert_eq!(skip(&Validator::Unknown, 206, &[range]), Err(HasChanged));
+        assert_eq!(skip(&date, 206, &[range, later]), Err(ContentChanged));
+        assert_eq!(skip(&date, 206, &[range]), Err(ContentChanged));
+        assert_eq!(
+            skip(&Validator::Unknown, 206, &[range]),
+            Err(ContentChanged)
+        );
     }
 
     #[test]

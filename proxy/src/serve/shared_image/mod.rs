@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dfnode_content::image::shared::{
-    FindSharedImages, MAX_MANIFEST_BYTES, SharedImage, path_of, type_of,
+    MAX_MANIFEST_BYTES, SharedImage, SharedImageQuery, path_of, type_of,
 };
 use dfnode_content::registry::ContentPath;
-use dfnode_content::share::{List, Part};
+use dfnode_content::share::{FileOrPack, List};
 use dfnode_content::upstream::{body, set};
 use dfnode_http::Body;
 use dfnode_node::ops::Principal;
 use dfnode_source::image_names::IMAGE_REGISTRY;
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use futures::{StreamExt as _, stream};
 use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderName};
 use hyper::{Method, Request, Response, StatusCode};
@@ -35,7 +35,7 @@ const LISTS_AT_ONCE: usize = 16;
 const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 
 /// The files of an image's folder, by their paths.
-pub(crate) type Layout = BTreeMap<String, Part>;
+pub(crate) type Layout = BTreeMap<String, FileOrPack>;
 
 /// Why a request fails.
 enum Refusal {
@@ -109,7 +109,7 @@ struct Repository<'a> {
 
 impl Repository<'_> {
     async fn versions(self, reference: Option<&str>) -> Result<Vec<SharedImage>, Refusal> {
-        let question = FindSharedImages {
+        let question = SharedImageQuery {
             repository: self.name.to_owned(),
             reference: reference.map(str::to_owned),
         };
@@ -118,7 +118,7 @@ impl Repository<'_> {
         reply.map_err(Refusal::Denied)
     }
 
-    async fn layout(self, address: Address) -> Result<Arc<Layout>, Refusal> {
+    async fn layout(self, address: DigestAddress) -> Result<Arc<Layout>, Refusal> {
         if let Some(layout) = self.shared.image_layouts.get(&address) {
             return Ok(layout);
         }
@@ -138,7 +138,7 @@ impl Repository<'_> {
         self,
         digest: &str,
         versions: &[SharedImage],
-    ) -> Result<(Address, Part), Refusal> {
+    ) -> Result<(DigestAddress, FileOrPack), Refusal> {
         let path = path_of(digest);
         let part_in = |address, layout: &Layout| Some((address, *layout.get(&path)?));
         let known =
@@ -183,8 +183,9 @@ impl Repository<'_> {
         }
         // No engine asks for the layout's other files, and without them this host would never have the whole share.
         let layout = self.layout(folder).await?;
-        let read =
-            |part: &Part| parts::read(self.shared, folder.part(part.digest), MAX_MANIFEST_BYTES);
+        let read = |part: &FileOrPack| {
+            parts::read(self.shared, folder.part(part.digest), MAX_MANIFEST_BYTES)
+        };
         let others = layout.iter().filter(|it| !it.0.starts_with("blobs/"));
         let others = futures::future::join_all(others.map(|it| read(it.1)).collect::<Vec<_>>());
         let (bytes, _) = tokio::join!(read(&part), others);
@@ -200,7 +201,7 @@ impl Repository<'_> {
     async fn blob(self, digest: &str, request: &Request<()>) -> Result<Response<Body>, Refusal> {
         let (
             folder,
-            Part {
+            FileOrPack {
                 digest: own,
                 length,
             },

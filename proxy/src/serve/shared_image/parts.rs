@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dfnode_http::{Body, BodyError};
 use dfnode_node::get::{ByteStream, Fetch, StreamError};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 use futures::stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::Response;
@@ -15,7 +15,7 @@ use hyper::body::Frame;
 use tokio::time::{Instant, timeout};
 
 use crate::context::ProxyContext;
-use crate::serve::failover::WholeFile;
+use crate::serve::failover::DigestCheck;
 use crate::user_accounting::ByteOrigins;
 
 /// The time for a list or a manifest. Engines wait 30 s for the head of a response.
@@ -25,7 +25,7 @@ const MAX_SILENCE: Duration = Duration::from_mins(5);
 
 async fn open(
     shared: &ProxyContext,
-    address: Address,
+    address: DigestAddress,
     range: Option<(u64, Option<u64>)>,
 ) -> Result<Box<ByteStream>, String> {
     let opened = shared.client.download(Fetch::new(address.url()), range);
@@ -45,7 +45,7 @@ async fn next_chunk(node: &mut ByteStream) -> Result<Option<Bytes>, String> {
 /// All bytes of a part of up to `limit` bytes.
 pub(super) async fn read(
     shared: &ProxyContext,
-    address: Address,
+    address: DigestAddress,
     limit: u64,
 ) -> Result<Vec<u8>, String> {
     let reading = async {
@@ -67,7 +67,7 @@ pub(super) async fn read(
 /// A response with a `range` of a part of `length` bytes, without headers. It begins even if peers are still silent.
 pub(super) async fn send(
     shared: &Arc<ProxyContext>,
-    address: Address,
+    address: DigestAddress,
     range: Range<u64>,
     length: u64,
 ) -> Result<Response<Body>, String> {
@@ -81,7 +81,7 @@ pub(super) async fn send(
         shared: Arc::clone(shared),
         origins: Arc::clone(&origins),
         node: Some(node),
-        whole: is_whole.then(|| WholeFile::new(Some(address.content().digest), length)),
+        whole: is_whole.then(|| DigestCheck::new(Some(address.content().digest), length)),
         left: range.end - range.start,
     };
     let frames = stream::try_unfold(Box::new(sender), |mut sender| async move {
@@ -99,7 +99,7 @@ struct PartStreamer {
     origins: Arc<ByteOrigins>,
     /// The check of a whole file takes it with the last chunk.
     node: Option<Box<ByteStream>>,
-    whole: Option<WholeFile>,
+    whole: Option<DigestCheck>,
     left: u64,
 }
 

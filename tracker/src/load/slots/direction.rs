@@ -10,7 +10,7 @@ use crate::load::priority::PriorityClass;
 
 /// The host's uploads or its downloads.
 #[derive(Debug)]
-pub(crate) struct Direction {
+pub(crate) struct DirectionPools {
     foreground: SlotPool,
     background: SlotPool,
     share: Share,
@@ -18,7 +18,7 @@ pub(crate) struct Direction {
     pub(crate) busy: BusyTasks,
 }
 
-impl Direction {
+impl DirectionPools {
     pub(crate) fn new(slots: usize) -> Self {
         Self {
             foreground: SlotPool::new(slots),
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn the_foreground_finds_all_slots_free() {
-        let mut slots = Direction::new(12);
+        let mut slots = DirectionPools::new(12);
         assert_eq!(slots.free(at(0), &PREHEAT, Background), 12);
         for _ in 0..12 {
             slots.take(at(0), PREHEAT, Background);
@@ -161,7 +161,7 @@ mod tests {
     #[test]
     fn the_background_keeps_a_fortieth_of_the_link() {
         for block in [32 << 10, 256 << 10, 4 << 20] {
-            let (mut slots, mut moved) = (Direction::new(12), 0);
+            let (mut slots, mut moved) = (DirectionPools::new(12), 0);
             // A minute in which the link carries a block each millisecond.
             for now in (0..60_000).map(at) {
                 let is_due = slots.free(now, &PREHEAT, Background) > 0;

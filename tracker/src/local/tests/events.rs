@@ -6,7 +6,7 @@ use dfnode_gossip::{Event, EventKind, Subject};
 
 use super::cluster::{Cluster, task};
 use crate::announcements::MIN_ANNOUNCED_BYTES;
-use crate::protocol::event_bodies::Length;
+use crate::protocol::event_bodies::FileLengthEvent;
 use crate::{BlockIndex, BlockSet, Digest, Meta, Output, Progress, SourceHead, VersionId};
 
 const DIGEST: Digest = Digest::Sha256([7; 32]);
@@ -94,7 +94,7 @@ fn a_contradicted_length_waits_for_the_coordinator() {
     assert!(!starts_unaided(Some(version_at(OURS)), |events| {
         let length = events.iter_mut().find(|it| it.kind == EventKind::Length);
         let (version, bytes) = (version_at(OURS), 1 << 30);
-        length.unwrap().body = Length { version, bytes }.encode();
+        length.unwrap().body = FileLengthEvent { version, bytes }.encode();
     }));
 }
 

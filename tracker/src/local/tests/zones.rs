@@ -7,8 +7,8 @@ use std::time::Duration;
 use dfnode_gossip::Zone;
 
 use super::cluster::{Cluster, bytes, task};
-use crate::back_to_source::budget::BackToSource;
-use crate::back_to_source::races::{RaceMessage, RaceStep};
+use crate::back_to_source::budget::BackToSourceReason;
+use crate::back_to_source::races::{RaceMessage, RaceMessageBody};
 use crate::back_to_source::zone_routes::RouteVerdict;
 use crate::output::Output;
 use crate::protocol::message::{Extent, Have, Message, Outcome};
@@ -268,7 +268,7 @@ fn a_stall_is_no_reason_to_read_a_source_that_has_lost() {
     let message = RaceMessage {
         task: task(),
         version: cluster.version(reader),
-        step: RaceStep::Verdict(RouteVerdict {
+        step: RaceMessageBody::Verdict(RouteVerdict {
             zone: Zone::try_new(ZONES[reader]).expect("a short name"),
             rate: 100_000,
             bytes: 1 << 20,
@@ -276,7 +276,7 @@ fn a_stall_is_no_reason_to_read_a_source_that_has_lost() {
         }),
     };
     let tracker = &mut cluster.nodes[node];
-    let stall = |seconds| BackToSource::Stall {
+    let stall = |seconds| BackToSourceReason::Stall {
         waited: Duration::from_secs(seconds),
         patience: Duration::from_secs(6),
     };
@@ -286,7 +286,7 @@ fn a_stall_is_no_reason_to_read_a_source_that_has_lost() {
     assert!(tracker.allow_back_to_source(now, Some(task()), stall(60)));
     assert!(tracker.allow_back_to_source(now, None, stall(6)));
     let (later, patience) = (now + Duration::from_secs(1), Duration::from_secs(1));
-    let silence = BackToSource::Stall {
+    let silence = BackToSourceReason::Stall {
         waited: patience,
         patience,
     };
@@ -301,7 +301,7 @@ fn zone_reader(etag: &str, held: Range<u32>) -> (Cluster, usize, Range<u32>) {
     let (mut cluster, _) = crowd_in(cluster, &ZONES, &[], Duration::ZERO);
     let reader = cluster.reads()[0].1;
     let (task, version, now) = (task(), cluster.version(reader), cluster.now);
-    let step = RaceStep::Verdict(RouteVerdict {
+    let step = RaceMessageBody::Verdict(RouteVerdict {
         zone: Zone::try_new(ZONES[reader]).expect("a short name"),
         rate: 1_000_000,
         bytes: 1 << 20,

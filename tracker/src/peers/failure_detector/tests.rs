@@ -6,7 +6,7 @@ const fn at(millis: u64) -> Now {
     Now::from_micros(millis * 1000)
 }
 
-fn look(detector: &mut FailureDetector, now: u64, asked: u64) -> PeerStatus {
+fn look(detector: &mut FailureDetector, now: u64, asked: u64) -> NoAnswerReason {
     detector.status(at(now), &mut Rng::new(now), PEER, at(asked), at(asked))
 }
 
@@ -24,7 +24,7 @@ fn gone(detector: &mut FailureDetector, since: u64, from: u64, is_host_up: bool)
                 },
             );
         }
-        status == PeerStatus::Gone
+        status == NoAnswerReason::Gone
     })
 }
 
@@ -64,7 +64,7 @@ fn a_peer_that_is_heard_is_awaited_with_few_pings() {
         detector.heard(at(*now), &PEER);
         let status = look(&mut detector, *now, 0);
         pings += detector.poll_ping(at(*now)).iter().count();
-        status != PeerStatus::Behind
+        status != NoAnswerReason::Behind
     });
     assert_eq!(end, Some(10_100));
     assert!((5..15).contains(&pings), "{pings}");
@@ -76,14 +76,22 @@ fn an_answered_ping_settles_only_earlier_requests() {
     look(&mut detector, 100, 0);
     let (_, request) = detector.poll_ping(at(100)).unwrap();
     detector.handle_noted(at(200), &PEER, request + 2000);
-    assert_eq!(look(&mut detector, 300, 0), PeerStatus::Behind, "not asked");
+    assert_eq!(
+        look(&mut detector, 300, 0),
+        NoAnswerReason::Behind,
+        "not asked"
+    );
     detector.heard(at(500), &PEER);
     detector.handle_noted(at(500), &PEER, request);
     let statuss =
         [(550, 0), (750, 0), (750, 150)].map(|(now, asked)| look(&mut detector, now, asked));
     assert_eq!(
         statuss,
-        [PeerStatus::Behind, PeerStatus::CaughtUp, PeerStatus::Behind]
+        [
+            NoAnswerReason::Behind,
+            NoAnswerReason::CaughtUp,
+            NoAnswerReason::Behind
+        ]
     );
 }
 
@@ -124,7 +132,7 @@ fn a_peer_that_answers_in_order_gets_no_ping() {
     for number in 0..20 {
         let now = 150 + number * 50;
         detector.note_answer(at(now), PEER, at(1 + number));
-        assert_eq!(look(&mut detector, now + 10, 30), PeerStatus::Behind);
+        assert_eq!(look(&mut detector, now + 10, 30), NoAnswerReason::Behind);
     }
     assert_eq!(detector.poll_ping(at(1200)), None);
     look(&mut detector, 4000, 30);
@@ -151,7 +159,7 @@ fn a_starved_host_waits_longer_except_for_a_killed_peer() {
         (0..60_000).step_by(50).find(|now| {
             detector.note_lateness(at(*now), Duration::from_millis(100));
             detector.note_host(&PEER, host);
-            *now >= 10_000 && look(&mut detector, *now, 10_000) == PeerStatus::Gone
+            *now >= 10_000 && look(&mut detector, *now, 10_000) == NoAnswerReason::Gone
         })
     });
     assert_eq!(ends, [Some(13_600), Some(11_000)]);
@@ -164,8 +172,8 @@ fn a_full_queue_is_not_taken_for_a_death() {
         detector.note_host(&PEER, HostCheckResult::Silent);
         look(&mut detector, now, 0)
     });
-    assert_eq!(statuss[1..4], [PeerStatus::Paused; 3]);
-    assert_eq!(statuss[4], PeerStatus::Gone);
+    assert_eq!(statuss[1..4], [NoAnswerReason::Paused; 3]);
+    assert_eq!(statuss[4], NoAnswerReason::Gone);
 }
 
 #[test]
@@ -177,8 +185,8 @@ fn several_late_checks_mean_a_full_queue() {
         detector.note_host(&PEER, HostCheckResult::Silent);
         look(&mut detector, now, 0)
     });
-    assert_eq!(statuss[..4], [PeerStatus::Behind; 4]);
-    assert_eq!(statuss[4], PeerStatus::Gone);
+    assert_eq!(statuss[..4], [NoAnswerReason::Behind; 4]);
+    assert_eq!(statuss[4], NoAnswerReason::Gone);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use dfnode_base::blocking::spawn_blocking;
 use dfnode_content::safe_output_path::Destination;
 use dfnode_content::share::{File, List};
 use dfnode_node::get::{CacheFile, Fetch, GetSummary, Started};
-use dfnode_source::share::Address;
+use dfnode_source::share::DigestAddress;
 
 use super::{VersionDownload, read_list};
 use crate::exit::{Exit, ExitError};
@@ -24,7 +24,7 @@ impl VersionDownload<'_> {
         list: &List,
         file: &File,
         destination: &Destination,
-        previous: Option<Address>,
+        previous: Option<DigestAddress>,
     ) -> Result<Option<(usize, usize)>, ExitError> {
         let named = &destination.path;
         let is_folder = is_output_a_folder(self.args);
@@ -75,7 +75,7 @@ impl VersionDownload<'_> {
     /// file until they have matched the list.
     async fn unpack(
         &mut self,
-        pack: Address,
+        pack: DigestAddress,
         file: &File,
         destination: &Destination,
     ) -> Result<(), ExitError> {

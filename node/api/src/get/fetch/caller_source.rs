@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dfnode_base::descriptor::Descriptor;
-use dfnode_source::caller_source::CallerSource;
+use dfnode_base::descriptor::UntrustedFd;
+use dfnode_source::caller_source::CallerSourceHandle;
 use serde::{Deserialize, Serialize};
 
 use super::Fetch;
@@ -16,10 +16,10 @@ pub(super) struct SuppliedSource {
     /// The program behind the descriptor, unless that is a file.
     helper: Option<PathBuf>,
     #[serde(skip)]
-    descriptor: Option<Arc<Descriptor>>,
+    descriptor: Option<Arc<UntrustedFd>>,
     /// The descriptor, once the node has checked it.
     #[serde(skip)]
-    pub(super) supply: Option<CallerSource>,
+    pub(super) supply: Option<CallerSourceHandle>,
     /// Why its content is not shared.
     #[serde(skip)]
     unshared: Option<String>,
@@ -29,7 +29,7 @@ impl Fetch {
     /// Passes the file of a `file://` URL, or else a socket on which the caller serves the program `helper`.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_descriptor(mut self, descriptor: Descriptor, helper: Option<PathBuf>) -> Self {
+    pub fn with_descriptor(mut self, descriptor: UntrustedFd, helper: Option<PathBuf>) -> Self {
         self.supplied = Some(Box::new(SuppliedSource {
             helper,
             descriptor: Some(Arc::new(descriptor)),
@@ -40,7 +40,7 @@ impl Fetch {
 
     /// The caller's descriptor, if any.
     #[doc(hidden)]
-    pub fn descriptor(&self) -> Option<&Arc<Descriptor>> {
+    pub fn descriptor(&self) -> Option<&Arc<UntrustedFd>> {
         self.supplied.as_ref()?.descriptor.as_ref()
     }
 
@@ -56,7 +56,11 @@ impl Fetch {
         self.supplied.as_ref()?.helper.as_deref()
     }
 
-    pub(crate) fn with_supply(mut self, supply: CallerSource, unshared: Option<String>) -> Self {
+    pub(crate) fn with_supply(
+        mut self,
+        supply: CallerSourceHandle,
+        unshared: Option<String>,
+    ) -> Self {
         let supplied = self.supplied.get_or_insert_default();
         (supplied.supply, supplied.unshared) = (Some(supply), unshared);
         self

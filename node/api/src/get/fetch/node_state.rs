@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use dfnode_base::limits::Limiter;
-use dfnode_credentials::KeyAccess;
+use dfnode_credentials::CredentialAndRoots;
 use dfnode_source::hubs::{Expected, File, HubPath};
 use dfnode_source::{ReadRequest, SourceRequest};
 use dfnode_tracker::Extent;
@@ -15,7 +15,7 @@ use super::Fetch;
 use crate::get::{Claim, SourcePolicy};
 
 impl Fetch {
-    pub(crate) fn with_node_key(mut self, key: KeyAccess) -> Self {
+    pub(crate) fn with_node_key(mut self, key: CredentialAndRoots) -> Self {
         self.key_roots = key.roots;
         self.with_auth(key.auth)
     }

@@ -11,7 +11,7 @@ use crate::get::SourcePolicy;
 /// The files of a folder that a caller wants as a pack.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Packing {
+pub(super) struct RequestedPack {
     files: Vec<PackedFile>,
     /// Takes their place once the node has checked them.
     #[serde(skip)]
@@ -23,7 +23,7 @@ impl Fetch {
     #[doc(hidden)]
     #[must_use]
     pub fn for_files(mut self, files: Vec<PackedFile>) -> Self {
-        self.packing = Some(Box::new(Packing { files, pack: None }));
+        self.packing = Some(Box::new(RequestedPack { files, pack: None }));
         self
     }
 

@@ -5,7 +5,7 @@ use crate::get::TraceParent;
 
 /// Whether the caller can be asked for the draft of its output.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum DraftOffer {
+pub(super) enum OutputDraftSupport {
     #[default]
     Impossible,
     Possible,
@@ -117,9 +117,9 @@ impl Fetch {
     #[doc(hidden)]
     pub const fn set_may_offer_draft(&mut self, may_offer: bool) {
         self.draft = if may_offer {
-            DraftOffer::Possible
+            OutputDraftSupport::Possible
         } else {
-            DraftOffer::Impossible
+            OutputDraftSupport::Impossible
         };
     }
 
@@ -127,7 +127,7 @@ impl Fetch {
     /// pack has many outputs.
     #[doc(hidden)]
     pub fn may_offer_draft(&self) -> bool {
-        self.draft == DraftOffer::Possible
+        self.draft == OutputDraftSupport::Possible
             && self.pipe
             && self.range.is_none()
             && self.packing.is_none()

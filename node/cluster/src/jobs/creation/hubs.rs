@@ -1,7 +1,7 @@
 //! Gives each model of a job one hub for all its files, and reads from the pins which hubs they have taken.
 
 use dfnode_api::policy::plain;
-use dfnode_api::sources::{HubChoice, PinnedHubs, RepositoryId, files_of};
+use dfnode_api::sources::{HubCandidates, PinnedHubs, RepositoryId, files_of};
 use dfnode_content::{ResolvedFiles, Target};
 use dfnode_source::hubs::HubPath;
 
@@ -13,7 +13,7 @@ use crate::error::Error;
 /// # Errors
 /// If the upstream withholds a listed file, and the vendor may not take its place.
 pub(in crate::jobs) async fn needs_vendor(
-    choice: &HubChoice<'_>,
+    choice: &HubCandidates<'_>,
     outcome: &Result<ResolvedFiles, Error>,
 ) -> Result<bool, Error> {
     let withheld = match outcome {
@@ -36,7 +36,7 @@ pub(in crate::jobs) async fn needs_vendor(
 }
 
 /// The upstream's repository that a job has left for the vendor's, by its typed name and by its full `key`.
-pub(in crate::jobs) fn bypassed(choice: &HubChoice<'_>, key: &str) -> Vec<RepositoryId> {
+pub(in crate::jobs) fn bypassed(choice: &HubCandidates<'_>, key: &str) -> Vec<RepositoryId> {
     let typed = choice.upstream();
     let full = place_at(key, &typed.endpoint);
     full.iter().chain([typed]).map(RepositoryId::of).collect()

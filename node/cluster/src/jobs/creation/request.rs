@@ -25,7 +25,7 @@ use crate::jobs::Jobs;
 use crate::jobs::lifecycle::replaced_by;
 use crate::jobs::name_matching::{repeats_released, replaces, staying_beside};
 use crate::jobs::placement::place;
-use crate::jobs::source::JobSource;
+use crate::jobs::source::JobSourceReads;
 use crate::jobs::source::resume::{SavedRequest, attend};
 use crate::jobs::status::view::JobView;
 use crate::members::roster::{Label, Roster};
@@ -76,7 +76,7 @@ pub struct StartJob {
     pub password: Option<String>,
     /// For each name, the request as the command has prepared it with its user's files and variables.
     #[schemars(skip)]
-    pub prepared: BTreeMap<String, AuthorizedName>,
+    pub prepared: BTreeMap<String, NameWithCredential>,
     /// The hash of the wish that this pin fulfils. Only the node sets it.
     #[serde(skip)]
     pub wish: Option<String>,
@@ -85,7 +85,7 @@ pub struct StartJob {
 /// A name with its credential.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum AuthorizedName {
+pub enum NameWithCredential {
     /// The login for an image.
     Image(RegistryLogin),
     /// The request for a URL.
@@ -311,7 +311,7 @@ pub(crate) async fn start_job(
             repeated.push(old.id);
         }
     }
-    let opening = JobSource::open(
+    let opening = JobSourceReads::open(
         &jobs,
         actor.caller(),
         spec.is_pin,

@@ -6,20 +6,20 @@ use std::time::Duration;
 use dfnode_api::policy::plain;
 use dfnode_api::sources::{RepositoryId, with_retries};
 use dfnode_content::catalogue::notes::job::ResolvedName;
-use dfnode_content::catalogue::{Catalogue, Resolved};
+use dfnode_content::catalogue::{Catalogue, NameResolution};
 use dfnode_content::image::{ImageName, ImageReader, RegistryLogin};
-use dfnode_content::{File, ResolvedFiles, Selection, SourceAccess, Target};
+use dfnode_content::{File, ResolvedFiles, Selection, SourceAccessor, Target};
 use dfnode_http::origin::Origin;
 use dfnode_node::get::{Auth, Fetch, GetError, SourcePolicy};
 use dfnode_node::ops::{ListFolder, Principal};
 use dfnode_source::caller_source::FILE_SCHEME;
-use dfnode_source::hubs::{FileQuery, Hub, HubPath, is_hash};
+use dfnode_source::hubs::{FileLookupOptions, Hub, HubPath, is_hash};
 use dfnode_source::{Page, check_scheme, is_web};
 use dfnode_tracker::Digest;
 use tokio::time::timeout;
 use url::Url;
 
-use super::request::{AuthorizedName, StartJob};
+use super::request::{NameWithCredential, StartJob};
 use super::{hubs, region, variant};
 use crate::command_author::Actor;
 use crate::entries::job::ContentVariant;
@@ -47,7 +47,7 @@ pub(in crate::jobs) struct ResolvedNames {
     /// The listed files that `get` could not write either, each with the reason.
     pub(in crate::jobs) skipped: Vec<String>,
     /// The versions, as every host gets them.
-    pub(in crate::jobs) resolved: Vec<Resolved>,
+    pub(in crate::jobs) resolved: Vec<NameResolution>,
     pub(in crate::jobs) subjects: Vec<ResolvedName>,
     pub(in crate::jobs) warnings: Vec<String>,
     /// Whether any name may have been read with a credential, be it the author's or the node's.
@@ -74,7 +74,7 @@ pub(in crate::jobs) async fn resolve(
         {
             request
                 .prepared
-                .insert(name.clone(), AuthorizedName::Url(corrected.into()));
+                .insert(name.clone(), NameWithCredential::Url(corrected.into()));
             added = Box::pin(add(jobs, actor, request, &name, &mut found)).await;
         }
         added?;
@@ -88,7 +88,7 @@ pub(in crate::jobs) async fn resolve(
 }
 
 /// Leaves out a name that overlaps another revision of its model, because a job's list does not tell their files apart.
-fn for_feed(all: &[Resolved]) -> Vec<Resolved> {
+fn for_feed(all: &[NameResolution]) -> Vec<NameResolution> {
     let places: Vec<_> = all
         .iter()
         .map(|it| it.name.parse::<Target>().ok()?.place())
@@ -123,7 +123,7 @@ async fn find_commit(jobs: &Jobs, sent: &Fetch, contents: &mut ResolvedFiles) ->
         return Ok(());
     };
     if place.hub == Hub::HuggingFace && !is_hash(&place.revision) {
-        let question = FileQuery {
+        let question = FileLookupOptions {
             max_age: Duration::ZERO,
             wants_details: false,
         };
@@ -195,10 +195,10 @@ impl ResolvedNames {
             || access.fetch.as_ref().is_some_and(Fetch::has_credentials);
         self.has_credentials |= brings_login
             || target.url().is_some() && sent.as_ref().is_none_or(Fetch::has_credentials);
-        let mut resolved = Resolved {
+        let mut resolved = NameResolution {
             name: target.key(),
             is_unconfirmed: contents.files.iter().any(File::is_unconfirmed),
-            ..Resolved::default()
+            ..NameResolution::default()
         };
         if let Some(sent) = &sent {
             if !target.is_folder() {
@@ -296,7 +296,7 @@ async fn add(
     let key = Box::pin(found.add_version(&access, request, &target, &mut contents)).await?;
     if let Some(choice) = choice.filter(|_| !is_at_upstream) {
         found.bypassed.extend(hubs::bypassed(&choice, &key));
-        let prepared = AuthorizedName::Url(choice.at_vendor().into());
+        let prepared = NameWithCredential::Url(choice.at_vendor().into());
         request.prepared.insert(name.to_owned(), prepared);
     }
     let ResolvedFiles {
@@ -389,7 +389,7 @@ pub(in crate::jobs) fn fetch(request: &StartJob, name: &str, url: &Url) -> Fetch
     fetch.headers = request.headers.clone().into_iter().collect();
     let password = request.password.clone().unwrap_or_default();
     let mut fetch = match (request.prepared.get(name), request.username.clone()) {
-        (Some(AuthorizedName::Url(prepared)), _) => Fetch::clone(prepared),
+        (Some(NameWithCredential::Url(prepared)), _) => Fetch::clone(prepared),
         (_, Some(user)) => fetch.with_auth(Auth::Basic { user, password }),
         (_, None) => fetch,
     };
@@ -406,7 +406,7 @@ fn login(request: &StartJob, name: &str) -> RegistryLogin {
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case("authorization"));
     match (request.prepared.get(name), header, request.username.clone()) {
-        (Some(AuthorizedName::Image(login)), ..) => login.clone(),
+        (Some(NameWithCredential::Image(login)), ..) => login.clone(),
         (_, Some((_, value)), _) => RegistryLogin::Header(value.clone()),
         (_, _, Some(user)) => {
             RegistryLogin::Password(user, request.password.clone().unwrap_or_default())
@@ -429,7 +429,7 @@ pub(in crate::jobs) struct JobAccess<'a> {
     pub(in crate::jobs) is_lookup: bool,
 }
 
-impl SourceAccess for JobAccess<'_> {
+impl SourceAccessor for JobAccess<'_> {
     type Error = Error;
 
     const IS_JOB: bool = true;

@@ -26,7 +26,7 @@ impl QuotaOwner {
 
 /// A host's cache with its holds.
 #[derive(Clone, Copy)]
-pub(super) struct CacheCapacity<'a> {
+pub(super) struct CacheWithHolds<'a> {
     pub(super) space: SpaceLimits,
     /// The tasks that lie in files outside the cache.
     pub(super) references: &'a [TaskId],
@@ -48,7 +48,7 @@ struct Usage {
     counted: BTreeSet<TaskId>,
 }
 
-impl CacheCapacity<'_> {
+impl CacheWithHolds<'_> {
     /// What the holds take, which may be more than the limits. Those that are `leaving` do not count.
     pub(super) fn room(&self, all: &AllJobs, leaving: &[u32]) -> Room {
         Room {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use dfnode_base::ambient::{seed, unix_millis};
 use dfnode_node::get::GetError;
-use dfnode_node::internal_api::{Hold, HoldError, HoldKind, HoldLocation};
+use dfnode_node::internal_api::{AllowedContentLocation, Hold, HoldError, HoldKind};
 use dfnode_node::ops::OpError;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::capacity::{CacheCapacity, QuotaOwner};
+use super::capacity::{CacheWithHolds, QuotaOwner};
 use super::evidence_query;
 use super::hold_metadata::{hold_id, stored};
 use super::release_rule::majority;
@@ -102,7 +102,7 @@ impl TemporaryHold {
             .map_err(|_| OpError::stopping())?
             .map_err(failed)?;
         hooks
-            .secure(&tasks, HoldLocation::MayRefer)
+            .secure(&tasks, AllowedContentLocation::MayRefer)
             .await
             .map_err(failed)?;
         Ok(own)
@@ -142,7 +142,7 @@ pub(in crate::jobs) async fn source_error(
     if error == GetError::NoSpace
         && let Some(store) = jobs.cx.node.hooks().store()
     {
-        let cache = CacheCapacity {
+        let cache = CacheWithHolds {
             space: store.space().await,
             references: &store.references(),
             holds: &stored(jobs).map(|(id, _, kept)| (id, kept)).collect(),
@@ -165,7 +165,7 @@ pub(crate) async fn check_room(
     ended: &[u32],
 ) -> Result<(), Error> {
     let store = jobs.cx.node.hooks().store().ok_or_else(OpError::stopping)?;
-    let cache = CacheCapacity {
+    let cache = CacheWithHolds {
         space: store.space().await,
         references: &store.references(),
         holds: &stored(jobs).map(|(id, _, kept)| (id, kept)).collect(),

@@ -26,7 +26,7 @@ const MAX_SAVE_PERIOD: Duration = Duration::from_hours(1);
 
 /// The payload of a job's hold, as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Receipt {
+pub(super) struct HoldMetadata {
     /// The name of the record's file, which tells clusters apart.
     record: String,
     entry: Arc<Entry>,
@@ -41,7 +41,7 @@ pub(super) fn hold_id(job: u32) -> String {
 }
 
 /// The jobs' holds in the store.
-pub(super) fn stored(jobs: &Jobs) -> impl Iterator<Item = (u32, Receipt, LocalHold)> + use<> {
+pub(super) fn stored(jobs: &Jobs) -> impl Iterator<Item = (u32, HoldMetadata, LocalHold)> + use<> {
     jobs.cx
         .node
         .hooks()
@@ -50,9 +50,9 @@ pub(super) fn stored(jobs: &Jobs) -> impl Iterator<Item = (u32, Receipt, LocalHo
         .filter_map(|hold| read(&hold))
 }
 
-fn read(hold: &Hold) -> Option<(u32, Receipt, LocalHold)> {
+fn read(hold: &Hold) -> Option<(u32, HoldMetadata, LocalHold)> {
     let id = hold.id.strip_prefix(PREFIX)?.parse().ok()?;
-    let receipt: Receipt = serde_json::from_slice(&hold.payload).ok()?;
+    let receipt: HoldMetadata = serde_json::from_slice(&hold.payload).ok()?;
     let left = receipt.seconds_left.map(Duration::from_secs);
     let kept = LocalHold {
         tasks: Arc::clone(&hold.tasks),
@@ -90,7 +90,7 @@ pub(in crate::jobs) fn has_expired(jobs: &Jobs, task: TaskId) -> bool {
             .all(|it| expiry(it).is_some_and(|at| at <= unix_millis()))
 }
 
-impl Receipt {
+impl HoldMetadata {
     pub(super) fn of(jobs: &Jobs, job: &Job) -> Self {
         let mut bytes = 0;
         let fitting = job.entries[1..].iter().take_while(|entry| {

@@ -12,8 +12,8 @@ use indicatif::BinaryBytes;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use super::capacity::CacheCapacity;
-use super::hold_metadata::{Receipt, hold_id, stored};
+use super::capacity::CacheWithHolds;
+use super::hold_metadata::{HoldMetadata, hold_id, stored};
 use super::release_rule::{EntryStatus, LocalHold, ReleaseReason};
 use crate::entries::job::{self, AllJobs, Job};
 use crate::jobs::Jobs;
@@ -27,7 +27,7 @@ const PINNED_BYTES: Metric = Metric::new(
 pub(super) struct Holds {
     jobs: Arc<Jobs>,
     pub(super) kept: BTreeMap<u32, LocalHold>,
-    receipts: BTreeMap<u32, Receipt>,
+    receipts: BTreeMap<u32, HoldMetadata>,
     /// The size of the cache and the numbers of references and jobs at the last report, unless a hold has changed since.
     reported: Option<(u64, usize, usize)>,
 }
@@ -57,7 +57,7 @@ impl Holds {
     /// Brings a listed job's entries to the disk, and then its hold.
     pub(super) async fn take(&mut self, job: &Job) -> Result<(), Problem> {
         let (id, now, hooks) = (job.id, Instant::now(), self.jobs.cx.node.hooks());
-        let (mut receipt, mut kept) = (Receipt::of(&self.jobs, job), LocalHold::of(job, now));
+        let (mut receipt, mut kept) = (HoldMetadata::of(&self.jobs, job), LocalHold::of(job, now));
         let versions = self
             .jobs
             .local
@@ -181,7 +181,7 @@ impl Holds {
         let Some(store) = self.jobs.cx.node.hooks().store() else {
             return;
         };
-        let cache = CacheCapacity {
+        let cache = CacheWithHolds {
             space,
             references: &store.references(),
             holds: &self.kept,

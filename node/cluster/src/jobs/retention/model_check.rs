@@ -12,8 +12,8 @@ use dfnode_gossip::{Member, PeerId};
 use dfnode_node::store::SpaceLimits;
 use tokio::time::Instant;
 
-use super::capacity::CacheCapacity;
-use super::plan::{Action, Plan, PlanInput, PreviousState};
+use super::capacity::CacheWithHolds;
+use super::plan::{Action, Plan, PlanInput, PreviousJobState};
 use super::release_rule::{
     EntryStatus, LocalHold, MemberReports, ReleaseReason, agreed_time, is_taken_over, majority,
 };
@@ -28,7 +28,7 @@ const DAY_MS: u64 = 86_400_000;
 const LARGE_CACHE: u64 = 10_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fact {
+enum JobEvent {
     Started,
     Ended,
     Discarded,
@@ -37,7 +37,7 @@ enum Fact {
 
 #[derive(Clone, Default)]
 struct Disk {
-    record: BTreeSet<(u32, Fact)>,
+    record: BTreeSet<(u32, JobEvent)>,
     holds: BTreeMap<u32, LocalHold>,
     /// The jobs whose file is here.
     files: BTreeSet<u32>,
@@ -48,7 +48,7 @@ struct Disk {
 struct VolatileState {
     roster: Roster,
     inherited: BTreeSet<u32>,
-    past: BTreeMap<u32, PreviousState>,
+    past: BTreeMap<u32, PreviousJobState>,
     duties: BTreeMap<u32, Action>,
     /// A job whose signer's revocation has arrived before its new signature.
     unsigned: Option<u32>,
@@ -75,7 +75,7 @@ struct World {
     skew: (usize, i64),
     hosts: Vec<Host>,
     jobs: AllJobs,
-    truth: BTreeSet<(u32, Fact)>,
+    truth: BTreeSet<(u32, JobEvent)>,
     reasons: BTreeSet<String>,
 }
 
@@ -83,8 +83,8 @@ fn card(at: usize, declined: BTreeSet<u32>) -> (Member, Option<Bytes>) {
     example(u8::try_from(at).unwrap(), |card| card.declined = declined)
 }
 
-fn is_over(job: &Job, facts: &BTreeSet<(u32, Fact)>, unix_ms: u64) -> bool {
-    [Fact::Ended, Fact::Discarded]
+fn is_over(job: &Job, facts: &BTreeSet<(u32, JobEvent)>, unix_ms: u64) -> bool {
+    [JobEvent::Ended, JobEvent::Discarded]
         .iter()
         .any(|it| facts.contains(&(job.id, *it)))
         || job
@@ -144,7 +144,8 @@ impl World {
     }
 
     fn is_promised(&self, job: &Job) -> bool {
-        !is_over(job, &self.truth, self.unix_ms) && !self.truth.contains(&(job.id, Fact::Blocked))
+        !is_over(job, &self.truth, self.unix_ms)
+            && !self.truth.contains(&(job.id, JobEvent::Blocked))
     }
 
     fn holders(&self, id: u32) -> BTreeSet<PeerId> {
@@ -152,7 +153,7 @@ impl World {
         hosts.map(|it| it.card.0.peer).collect()
     }
 
-    fn sign(&mut self, at: usize, id: u32, fact: Fact) {
+    fn sign(&mut self, at: usize, id: u32, fact: JobEvent) {
         self.truth.insert((id, fact));
         self.hosts[at].disk.record.insert((id, fact));
     }
@@ -173,7 +174,7 @@ impl World {
         }
         job.spec.names = vec![self.below(1000).to_string()];
         job.spec.hosts.count = Some(1 + replicas);
-        self.sign(at, id, Fact::Started);
+        self.sign(at, id, JobEvent::Started);
         self.hosts[at]
             .disk
             .holds
@@ -195,7 +196,7 @@ impl World {
         for host in &mut self.hosts {
             host.memory
                 .past
-                .retain(|_, it| *it != PreviousState::HandedOver);
+                .retain(|_, it| *it != PreviousJobState::HandedOver);
         }
     }
 
@@ -205,7 +206,7 @@ impl World {
         match self.below(50) {
             0 | 1 => self.start_job(at),
             2 => {
-                let fact = [Fact::Ended, Fact::Discarded, Fact::Blocked][self.below(3)];
+                let fact = [JobEvent::Ended, JobEvent::Discarded, JobEvent::Blocked][self.below(3)];
                 self.sign(at, id, fact);
             }
             3..=5 => self.hosts[at].side = self.below(4),
@@ -256,7 +257,7 @@ impl World {
         let knows = |id, fact| disk.record.contains(&(id, fact));
         let mut all = self.jobs.clone();
         all.retain(|id, job| {
-            knows(*id, Fact::Started)
+            knows(*id, JobEvent::Started)
                 && !is_over(job, &disk.record, unix_ms)
                 && memory.unsigned != Some(*id)
         });
@@ -269,23 +270,29 @@ impl World {
             began: host.began,
             inherited: &memory.inherited,
             has_unclaimed: false,
-            cache: CacheCapacity {
+            cache: CacheWithHolds {
                 space: SpaceLimits::fixed(host.cache_bytes),
                 references: &[],
                 holds: &disk.holds,
             },
-            past: &|id| memory.past.get(&id).copied().unwrap_or(PreviousState::New),
+            past: &|id| {
+                memory
+                    .past
+                    .get(&id)
+                    .copied()
+                    .unwrap_or(PreviousJobState::New)
+            },
             standing: &|id| match id {
-                _ if knows(id, Fact::Ended) => EntryStatus::Ended,
-                _ if knows(id, Fact::Discarded) || memory.unsigned == Some(id) => {
+                _ if knows(id, JobEvent::Ended) => EntryStatus::Ended,
+                _ if knows(id, JobEvent::Discarded) || memory.unsigned == Some(id) => {
                     EntryStatus::Revoked
                 }
                 _ => EntryStatus::Open,
             },
-            block_of: &|id| knows(id, Fact::Blocked).then(String::new),
+            block_of: &|id| knows(id, JobEvent::Blocked).then(String::new),
             is_cached: &|task| {
                 let id = u32::from(task.as_bytes()[0]);
-                disk.files.contains(&id) && !knows(id, Fact::Blocked)
+                disk.files.contains(&id) && !knows(id, JobEvent::Blocked)
             },
         };
         let plan = situation.plan(&all);
@@ -300,12 +307,15 @@ impl World {
             MemberReports::default()
         };
         let ((all, plan), others) = (self.plan(at, members), self.neighbours(at));
-        let mut past: BTreeMap<_, _> = all.keys().map(|id| (*id, PreviousState::NoDuty)).collect();
+        let mut past: BTreeMap<_, _> = all
+            .keys()
+            .map(|id| (*id, PreviousJobState::NoDuty))
+            .collect();
         for (id, past) in &mut past {
             if plan.ends.get(id) == Some(&ReleaseReason::Expired)
-                || self.hosts[at].memory.past.get(id) == Some(&PreviousState::Expired)
+                || self.hosts[at].memory.past.get(id) == Some(&PreviousJobState::Expired)
             {
-                *past = PreviousState::Expired;
+                *past = PreviousJobState::Expired;
             }
         }
         let (mut declined, mut duties) = (BTreeSet::new(), BTreeMap::new());
@@ -318,9 +328,9 @@ impl World {
             past.insert(
                 job.id,
                 if is_done {
-                    PreviousState::HandedOver
+                    PreviousJobState::HandedOver
                 } else {
-                    PreviousState::Duty
+                    PreviousJobState::Duty
                 },
             );
             duties.insert(job.id, duty);
@@ -420,7 +430,7 @@ impl World {
             .values()
             .filter(|it| it.spec.share.is_none())
         {
-            self.sign(0, job.id, Fact::Ended);
+            self.sign(0, job.id, JobEvent::Ended);
         }
         self.settle(1);
         // Shares must also end on a host that is alone, and on one whose clock is far behind.

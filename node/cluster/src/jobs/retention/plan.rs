@@ -7,7 +7,7 @@ use dfnode_gossip::PeerId;
 use dfnode_tracker::TaskId;
 use tokio::time::Instant;
 
-use super::capacity::{CacheCapacity, QuotaOwner, Room};
+use super::capacity::{CacheWithHolds, QuotaOwner, Room};
 use super::release_rule::{EntryStatus, LocalHold, MemberReports, ReleaseEvidence, ReleaseReason};
 use crate::entries::job::{AllJobs, Job};
 use crate::jobs::placement::{GRACE, is_abandoned, place};
@@ -29,8 +29,8 @@ pub(super) struct PlanInput<'a> {
     pub(super) inherited: &'a BTreeSet<u32>,
     /// Whether it may have promised any of its files, as after an upgrade from a release without holds.
     pub(super) has_unclaimed: bool,
-    pub(super) cache: CacheCapacity<'a>,
-    pub(super) past: &'a dyn Fn(u32) -> PreviousState,
+    pub(super) cache: CacheWithHolds<'a>,
+    pub(super) past: &'a dyn Fn(u32) -> PreviousJobState,
     pub(super) standing: &'a dyn Fn(u32) -> EntryStatus,
     /// The block of a job or hold, in words.
     pub(super) block_of: &'a dyn Fn(u32) -> Option<String>,
@@ -39,7 +39,7 @@ pub(super) struct PlanInput<'a> {
 
 /// What has become of a job under the last plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum PreviousState {
+pub(super) enum PreviousJobState {
     /// No plan has seen all its files.
     New,
     NoDuty,
@@ -86,7 +86,7 @@ impl PlanInput<'_> {
         active.sort_by_cached_key(|job| {
             (
                 !job.spec.is_pin,
-                (self.past)(job.id) != PreviousState::Duty,
+                (self.past)(job.id) != PreviousJobState::Duty,
                 job.spec.created,
             )
         });
@@ -121,14 +121,14 @@ impl PlanInput<'_> {
                 && !self.cache.holds.contains_key(&job.id)
                 && matches!(
                     (self.past)(job.id),
-                    PreviousState::New | PreviousState::Duty
+                    PreviousJobState::New | PreviousJobState::Duty
                 )
         };
         ReleaseEvidence {
             standing,
             is_blocked: (self.block_of)(id).is_some()
                 && (kept.share.is_some() || !kept.tasks.iter().any(|it| (self.is_cached)(*it))),
-            is_taken_over: (self.past)(id) == PreviousState::HandedOver
+            is_taken_over: (self.past)(id) == PreviousJobState::HandedOver
                 && all.get(&id).is_some_and(|job| !self.is_chosen(job)),
             awaits_renewal: standing == EntryStatus::Ended && all.values().any(renews),
             now: self.now,
@@ -158,7 +158,7 @@ impl PlanInput<'_> {
             && spec.is_pin
             && spec.hosts.count.is_some()
             && self.now - self.began < GRACE;
-        if past != PreviousState::Expired
+        if past != PreviousJobState::Expired
             && self.is_chosen(job)
             && (!is_unsure || self.has_files(job))
         {
@@ -166,10 +166,12 @@ impl PlanInput<'_> {
         }
         let has_some = match past {
             _ if self.cache.holds.contains_key(&job.id) => true,
-            PreviousState::Duty => true,
-            PreviousState::NoDuty | PreviousState::HandedOver | PreviousState::Expired => false,
-            PreviousState::New if job.asking_host == self.me && !is_inherited => true,
-            PreviousState::New => job.files.iter().any(|file| (self.is_cached)(file.task)),
+            PreviousJobState::Duty => true,
+            PreviousJobState::NoDuty | PreviousJobState::HandedOver | PreviousJobState::Expired => {
+                false
+            }
+            PreviousJobState::New if job.asking_host == self.me && !is_inherited => true,
+            PreviousJobState::New => job.files.iter().any(|file| (self.is_cached)(file.task)),
         };
         (spec.is_pin && has_some).then_some(Action::HandOver)
     }
@@ -206,7 +208,7 @@ mod tests {
     fn plan(
         jobs: Vec<Job>,
         held: u32,
-        past: PreviousState,
+        past: PreviousJobState,
         since_restart: Option<Duration>,
     ) -> String {
         let mut all: AllJobs = jobs.into_iter().map(|it| (it.id, Arc::new(it))).collect();
@@ -223,7 +225,7 @@ mod tests {
             began,
             inherited: &since_restart.map_or_default(|_| all.keys().copied().collect()),
             has_unclaimed: false,
-            cache: CacheCapacity {
+            cache: CacheWithHolds {
                 space: SpaceLimits::fixed(100),
                 references: &[],
                 holds: &holds,
@@ -253,16 +255,16 @@ mod tests {
     #[test]
     fn a_host_keeps_pins_until_others_do() {
         for (chosen, file, held, past, since_restart, expected) in [
-            ("h1", 1, 0, PreviousState::New, None, "copy 1"),
-            ("h3", 1, 0, PreviousState::New, None, ""),
-            ("h3", 9, 0, PreviousState::New, None, "keep 1"),
-            ("h3", 1, 1, PreviousState::Duty, None, "keep 1"),
-            ("h3", 9, 1, PreviousState::HandedOver, None, "end 1"),
-            ("h1", 9, 1, PreviousState::HandedOver, None, "copy 1"),
-            ("h3", 9, 0, PreviousState::NoDuty, None, ""),
-            ("h1", 1, 0, PreviousState::New, Some(GRACE / 2), ""),
-            ("h1", 9, 1, PreviousState::New, Some(GRACE / 2), "copy 1"),
-            ("h1", 1, 0, PreviousState::NoDuty, Some(GRACE), "copy 1"),
+            ("h1", 1, 0, PreviousJobState::New, None, "copy 1"),
+            ("h3", 1, 0, PreviousJobState::New, None, ""),
+            ("h3", 9, 0, PreviousJobState::New, None, "keep 1"),
+            ("h3", 1, 1, PreviousJobState::Duty, None, "keep 1"),
+            ("h3", 9, 1, PreviousJobState::HandedOver, None, "end 1"),
+            ("h1", 9, 1, PreviousJobState::HandedOver, None, "copy 1"),
+            ("h3", 9, 0, PreviousJobState::NoDuty, None, ""),
+            ("h1", 1, 0, PreviousJobState::New, Some(GRACE / 2), ""),
+            ("h1", 9, 1, PreviousJobState::New, Some(GRACE / 2), "copy 1"),
+            ("h1", 1, 0, PreviousJobState::NoDuty, Some(GRACE), "copy 1"),
         ] {
             let mut job = Job::example(1, true, file, 10);
             job.spec.hosts.names.insert(chosen.to_owned());
@@ -293,7 +295,10 @@ mod tests {
             ([share(1, 1, 90), pin(2, 2, 50)], 1, "copy 1, copy 2"),
             ([share(7, 1, 90), share(9, 1, 90)], 7, "copy 9"),
         ] {
-            assert_eq!(plan(jobs.into(), held, PreviousState::New, None), expected);
+            assert_eq!(
+                plan(jobs.into(), held, PreviousJobState::New, None),
+                expected
+            );
         }
     }
 }

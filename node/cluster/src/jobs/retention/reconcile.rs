@@ -12,11 +12,11 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::capacity::CacheCapacity;
+use super::capacity::CacheWithHolds;
 use super::command_support::end_preliminary;
 use super::evidence_query;
 use super::holds::Holds;
-use super::plan::{Action, Plan, PlanInput, PreviousState};
+use super::plan::{Action, Plan, PlanInput, PreviousJobState};
 use super::release_rule::{EntryStatus, MemberReports, ReleaseReason};
 use crate::entries::job::{AllJobs, Job};
 use crate::entries::share::check_blocks;
@@ -25,7 +25,7 @@ use crate::jobs::blocked::{first_block, is_any_blocked};
 use crate::jobs::copy::{self, HoldOutcome, report};
 use crate::jobs::placement::GRACE;
 use crate::jobs::status::progress::Problem;
-use crate::jobs::versions::{Versions, can_change};
+use crate::jobs::versions::{VersionOverrides, can_change};
 
 const PINS_MISSING: Metric =
     Metric::new("pins_missing", "Pins that this host should hold and cannot");
@@ -223,7 +223,7 @@ impl Reconciler {
             began: self.began,
             inherited: &self.inherited,
             has_unclaimed: self.has_unclaimed,
-            cache: CacheCapacity {
+            cache: CacheWithHolds {
                 space,
                 references: &store.references(),
                 holds: &self.holds.kept,
@@ -236,7 +236,7 @@ impl Reconciler {
         situation.plan(all)
     }
 
-    fn past(&self, id: u32) -> PreviousState {
+    fn past(&self, id: u32) -> PreviousJobState {
         // A task also ends when the daemon stops, so its end proves nothing.
         let is_taken_over = self
             .jobs
@@ -246,12 +246,12 @@ impl Reconciler {
             .is_some_and(|it| it.is_taken_over);
         match self.duties.get(&id) {
             Some(work) if work.duty == Action::HandOver && is_taken_over => {
-                PreviousState::HandedOver
+                PreviousJobState::HandedOver
             }
-            Some(_) => PreviousState::Duty,
-            None if self.expired.contains(&id) => PreviousState::Expired,
-            None if self.seen.contains(&id) => PreviousState::NoDuty,
-            None => PreviousState::New,
+            Some(_) => PreviousJobState::Duty,
+            None if self.expired.contains(&id) => PreviousJobState::Expired,
+            None if self.seen.contains(&id) => PreviousJobState::NoDuty,
+            None => PreviousJobState::New,
         }
     }
 
@@ -270,7 +270,7 @@ impl Reconciler {
             if let Some(kept) = self.holds.kept.get(&job.id)
                 && before.get(&job.id).is_none_or(|it| !it.job.is_listed)
             {
-                let versions = Versions::of_hold(store, job, &kept.tasks);
+                let versions = VersionOverrides::of_hold(store, job, &kept.tasks);
                 self.jobs.local.lock().entry(job.id).or_default().versions = versions;
             }
             let is_same = before.get(&job.id).is_some_and(|it| it.duty == duty);

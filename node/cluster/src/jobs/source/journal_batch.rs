@@ -9,21 +9,21 @@ use crate::entries::job::Job;
 use crate::jobs::Jobs;
 
 /// The reads of a job, or one pass of its copies. It counts as abandoned if it is dropped before its end.
-pub(in crate::jobs) struct Batch<'a> {
+pub(in crate::jobs) struct DownloadBatch<'a> {
     jobs: &'a Jobs,
     /// `None` if the job has no folder or model.
     described: Option<JobBatch>,
-    state: Mutex<State>,
+    state: Mutex<BatchProgress>,
 }
 
 #[derive(Default)]
-struct State {
+struct BatchProgress {
     totals: Totals,
     has_begun: bool,
     outcome: Option<Outcome>,
 }
 
-impl<'a> Batch<'a> {
+impl<'a> DownloadBatch<'a> {
     pub(in crate::jobs) fn new(jobs: &'a Jobs, job: &Job, is_copy: bool) -> Self {
         let mut targets = job.spec.names.iter().filter_map(|it| it.parse().ok());
         let folder = targets.find(|it| matches!(it, Target::Folder(_) | Target::Model(_)));
@@ -71,7 +71,7 @@ impl<'a> Batch<'a> {
 
     /// Counts a file that is here.
     pub(in crate::jobs) fn add_file(&self, length: u64) {
-        self.change(|State { totals, .. }| {
+        self.change(|BatchProgress { totals, .. }| {
             totals.done_files = totals.files.min(totals.done_files + 1);
             totals.done_bytes = totals.done_bytes.saturating_add(length);
         });
@@ -81,7 +81,7 @@ impl<'a> Batch<'a> {
         self.change(|state| state.outcome = Some(state.totals.outcome()));
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn change(&self, change: impl FnOnce(&mut BatchProgress)) {
         let state = &mut *self.state.lock();
         change(state);
         if let Some(described) = self.described.as_ref().filter(|_| state.has_begun) {
@@ -91,7 +91,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-impl Drop for Batch<'_> {
+impl Drop for DownloadBatch<'_> {
     fn drop(&mut self) {
         self.change(|state| {
             state.outcome.get_or_insert(Outcome::Abandoned);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dfnode_node::internal_api::JobNote;
-use dfnode_record::{Budget, MAX_VALUE_BYTES, UnsignedEntry, child_key};
+use dfnode_record::{BudgetCategory, MAX_VALUE_BYTES, UnsignedEntry, child_key};
 use tracing::warn;
 
 use crate::entries::job::{File, Files, Job, SourceProgress};
@@ -126,7 +126,10 @@ fn copy_for_older(
     job: &str,
     files: &[File],
 ) -> Result<Vec<UnsignedEntry>, Error> {
-    let (budget, bytes) = (Budget::of(job), count_entries(files) * MAX_VALUE_BYTES);
+    let (budget, bytes) = (
+        BudgetCategory::of(job),
+        count_entries(files) * MAX_VALUE_BYTES,
+    );
     if record.lock().used(budget) + bytes <= budget.limit() / 8 * 7 {
         return Ok(drafts(job, FILES, 0, files).collect());
     }
@@ -178,7 +181,9 @@ fn update_copy(jobs: &Jobs, job: &Job, has_older: bool) -> Result<(), Error> {
     let copy = entries.filter(|it| it.key.starts_with(&prefix) && it.value.is_some());
     let keys: BTreeSet<_> = copy.map(|it| it.key.clone()).collect();
     let mut drafts = Vec::new();
-    if !job.is_active() && record.lock().used(Budget::Jobs) > Budget::Jobs.limit() / 4 {
+    if !job.is_active()
+        && record.lock().used(BudgetCategory::Jobs) > BudgetCategory::Jobs.limit() / 4
+    {
         drafts.extend(keys.into_iter().map(|key| UnsignedEntry {
             key,
             ..UnsignedEntry::default()

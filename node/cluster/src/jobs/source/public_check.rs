@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dfnode_base::ambient::seed;
 use dfnode_content::Target;
-use dfnode_content::catalogue::Resolved;
+use dfnode_content::catalogue::NameResolution;
 use dfnode_content::catalogue::notes::Repository;
 use dfnode_content::registry::public_check::NotedPart;
 use dfnode_content::upstream::Client;
@@ -140,7 +140,7 @@ fn client_for(jobs: &Jobs, is_remote: bool) -> Option<Client> {
     .ok()
 }
 
-async fn check(jobs: &Jobs, resolved: &Resolved) -> Option<()> {
+async fn check(jobs: &Jobs, resolved: &NameResolution) -> Option<()> {
     let mut place = resolved.name.parse::<Target>().ok()?.place()?;
     (place.endpoint, place.revision) = (resolved.source.clone(), resolved.version.clone()?);
     Repository::of(&jobs.notes, &place, None)?

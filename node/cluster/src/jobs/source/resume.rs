@@ -23,13 +23,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::retries::{AttemptFindings, Retries};
-use super::{JobSource, supervise, write_feed};
+use super::{JobSourceReads, supervise, write_feed};
 use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::{Job, SourceProgress, feed_key, key_of};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::creation::request::{AuthorizedName, StartJob};
+use crate::jobs::creation::request::{NameWithCredential, StartJob};
 use crate::jobs::creation::resolve::resolve;
 use crate::jobs::placement::GRACE;
 use crate::record::sync::pull_all;
@@ -64,14 +64,14 @@ impl SavedRequest {
         let mut urls: Vec<_> = request.names.iter().flat_map(|it| it.parse()).collect();
         for prepared in request.prepared.values_mut() {
             match prepared {
-                AuthorizedName::Image(login) => *login = RegistryLogin::Anonymous,
-                AuthorizedName::Url(fetch) if fetch.has_credentials() => {
+                NameWithCredential::Image(login) => *login = RegistryLogin::Anonymous,
+                NameWithCredential::Url(fetch) if fetch.has_credentials() => {
                     let mut bare = Fetch::new(fetch.url.clone());
                     bare.cacert = fetch.cacert.take();
                     urls.push(bare.url.clone());
                     **fetch = bare;
                 }
-                AuthorizedName::Url(_) => {}
+                NameWithCredential::Url(_) => {}
             }
         }
         let has_login = urls.into_iter().any(|it| Fetch::new(it).has_credentials());
@@ -101,7 +101,7 @@ pub(in crate::jobs) async fn attend(
     jobs: Arc<Jobs>,
     id: u32,
     saved: Option<SavedRequest>,
-    reads: JobSource,
+    reads: JobSourceReads,
     permit: OwnedSemaphorePermit,
 ) {
     let reading = Box::pin(reads.run(Arc::clone(&jobs), id, permit));
@@ -196,7 +196,7 @@ async fn reopen(
     jobs: &Arc<Jobs>,
     id: u32,
     saved: &SavedRequest,
-) -> Result<Option<JobSource>, Error> {
+) -> Result<Option<JobSourceReads>, Error> {
     let mut retries = Retries::new(saved.request.pin, false);
     while let Some(job) = unread(jobs, id) {
         let error = match Box::pin(open(jobs, &job, saved)).await {
@@ -226,7 +226,7 @@ async fn reopen(
     Ok(None)
 }
 
-async fn open(jobs: &Arc<Jobs>, job: &Job, saved: &SavedRequest) -> Result<JobSource, Error> {
+async fn open(jobs: &Arc<Jobs>, job: &Job, saved: &SavedRequest) -> Result<JobSourceReads, Error> {
     let (actor, mut request) = (saved.actor(), saved.request.clone());
     let found = Box::pin(resolve(jobs, &actor, &mut request)).await?;
     let mut spec = job.spec.clone();
@@ -236,7 +236,7 @@ async fn open(jobs: &Arc<Jobs>, job: &Job, saved: &SavedRequest) -> Result<JobSo
         return Err(Error::Failed(what.to_owned()));
     }
     let (files, resolved, subjects) = (found.files, found.resolved, found.subjects);
-    let opening = JobSource::open(jobs, saved.caller, spec.is_pin, files, resolved, subjects);
+    let opening = JobSourceReads::open(jobs, saved.caller, spec.is_pin, files, resolved, subjects);
     Box::pin(opening).await
 }
 
@@ -296,7 +296,7 @@ mod tests {
         .unwrap();
         let token = "secret".to_owned();
         let fetch = Fetch::new("hf://o/r".parse().unwrap()).with_auth(Auth::Bearer { token });
-        let prepared = AuthorizedName::Url(fetch.into());
+        let prepared = NameWithCredential::Url(fetch.into());
         request.prepared.insert("hf://o/r".to_owned(), prepared);
         let text =
             serde_json::to_string(&SavedRequest::of(&actor, request.clone()).unwrap()).unwrap();

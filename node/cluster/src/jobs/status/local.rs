@@ -23,12 +23,12 @@ const UNACCEPTED: &str = "does not accept the job; its clock or its admin-key ma
 
 /// Asks a member how far it is with these jobs.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct JobsHere(pub(in crate::jobs) Vec<u32>);
+pub(crate) struct JobProgressQuery(pub(in crate::jobs) Vec<u32>);
 
 pub(crate) async fn jobs_here(
     jobs: Arc<Jobs>,
     who: Principal,
-    JobsHere(ids): JobsHere,
+    JobProgressQuery(ids): JobProgressQuery,
 ) -> Result<BTreeMap<u32, HostJobState>, OpError> {
     let (mut replies, mut unknown) = (BTreeMap::new(), Vec::new());
     for id in ids.into_iter().take(MAX_JOBS) {

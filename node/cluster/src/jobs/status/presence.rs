@@ -7,10 +7,10 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::catalogue::{Catalogue, Presence, look_for};
 use dfnode_content::image::RegistryLogin;
 use dfnode_content::registry::tasks_at;
-use dfnode_content::{Selection, SourceAccess as _, Target, resolve};
+use dfnode_content::{Selection, SourceAccessor as _, Target, resolve};
 use dfnode_node::get::{GetError, TaskName};
 use dfnode_node::ops::{OpError, Principal, StaleResolution};
-use dfnode_source::share::{self, Address};
+use dfnode_source::share::{self, DigestAddress};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,7 @@ async fn answer(
         ..HasReply::default()
     };
     // Whoever knows the key of a secret share may read it.
-    if let Ok(address @ Address { key: Some(_), .. }) = name.parse::<Address>()
+    if let Ok(address @ DigestAddress { key: Some(_), .. }) = name.parse::<DigestAddress>()
         && let Some(job) = jobs
             .all()
             .values()
@@ -136,7 +136,7 @@ async fn answer(
         found.retain(|job| job.spec.share.as_deref().is_some_and(is_allowed));
     }
     found.retain(|job| job.is_listed || job.is_active());
-    let mut inquiry = PresenceQuery {
+    let mut inquiry = LocalPresenceQuery {
         access: JobAccess {
             jobs,
             actor,
@@ -158,13 +158,13 @@ async fn answer(
 }
 
 /// One caller's question about a name.
-struct PresenceQuery<'a> {
+struct LocalPresenceQuery<'a> {
     access: JobAccess<'a>,
     asker: (Principal, u32),
     is_offline: bool,
 }
 
-impl PresenceQuery<'_> {
+impl LocalPresenceQuery<'_> {
     /// Answers for the name's latest version. While the source is down, the version that the rule chooses counts too.
     async fn decide(&mut self, target: &Target, found: Vec<Arc<Job>>) -> Result<HasReply, Error> {
         let jobs = self.access.jobs;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::forecast::ProgressSamples;
 use crate::error::printable;
-use crate::jobs::versions::Versions;
+use crate::jobs::versions::VersionOverrides;
 
 /// The beginnings of the problems about room. Other hosts get only a problem's words, so these must not change.
 pub(in crate::jobs) const NO_ROOM: &str = "has no room";
@@ -27,7 +27,7 @@ pub(crate) fn is_lack_of_room(problem: &str) -> bool {
 #[derive(Debug, Default)]
 pub(in crate::jobs) struct LocalProgress {
     pub(in crate::jobs) problem: Option<Problem>,
-    pub(in crate::jobs) versions: Versions,
+    pub(in crate::jobs) versions: VersionOverrides,
     /// Present if the hold must be saved again. It holds the new versions until then.
     pub(in crate::jobs) next_hold: Option<UnsavedHold>,
     /// Whether the files, the entry and the hold of a pin are on the disk.

@@ -12,7 +12,7 @@ use dfnode_gossip::PeerId;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::local::{JobsHere, MAX_JOBS};
+use super::local::{JobProgressQuery, MAX_JOBS};
 use super::progress::{HostJobState, Problem};
 use super::view::{JobState, JobView};
 use crate::entries::job::Job;
@@ -43,7 +43,7 @@ async fn ask(jobs: &Jobs, host: &Host, ids: Vec<u32>, limit: Duration) -> Vec<(u
         Some(_) => Err("is down"),
         None => jobs
             .members
-            .ask(host, JobsHere(ids.clone()), limit)
+            .ask(host, JobProgressQuery(ids.clone()), limit)
             .await
             .ok_or("does not answer"),
     };

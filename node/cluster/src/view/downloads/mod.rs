@@ -19,7 +19,7 @@ use dfnode_node::ops::Principal;
 use dfnode_node::{Settings, store};
 use dfnode_tracker::TaskId;
 use dfnode_view::downloads::{
-    self, Download, Progress, Run, Spread, State, Subject, Trouble, Wait,
+    self, BlockDistribution, Download, Progress, Run, State, Subject, Trouble, Wait,
 };
 use dfnode_view::traffic::Origins;
 use dfnode_view::{Summary, Text, download_waves};
@@ -192,7 +192,7 @@ impl HostDownloads {
             let map = |length| downloads::map_of(&held.runs, length);
             run.map = held.length.map_or_default(map);
         }
-        summary.spread = run.map_or_default(Spread::of);
+        summary.spread = run.map_or_default(BlockDistribution::of);
     }
 
     fn holder(&self, held: &CachedRanges) -> Run {

@@ -40,9 +40,9 @@ pub struct File {
 
 /// A file whose name the asker may not see. A page only counts it, or lists it by its [alias](super::Item::alias).
 #[derive(Debug, Clone, Copy)]
-pub struct Unnamed<'a>(pub(super) &'a File);
+pub struct HiddenFile<'a>(pub(super) &'a File);
 
-impl<'a> Unnamed<'a> {
+impl<'a> HiddenFile<'a> {
     /// Withholds the names of `file`.
     pub const fn of(file: &'a File) -> Self {
         Self(file)

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::file::{File, Unnamed};
+use super::file::{File, HiddenFile};
 use super::item::{Item, Kind, alias_of, merge_items};
 use super::query::Query;
-use super::row::{Aliased, FEW_FILES, Row, add_rows, by_name};
+use super::row::{AnonymizedRow, FEW_FILES, Row, add_rows, by_name};
 use super::version::{Version, bound, settle};
 use crate::sanitized_text::{Text, add, merge_rows};
 
@@ -32,7 +32,7 @@ pub struct Page {
     /// The last name, if more follow.
     end: Option<Text>,
     /// Private content that the asker has named by its [alias](Item::alias).
-    aliased: Vec<Aliased>,
+    aliased: Vec<AnonymizedRow>,
     hidden: Hidden,
 }
 
@@ -65,14 +65,14 @@ impl Page {
     /// The page of one host. Unnamed files are counted, unless their aliases are `known`.
     pub fn of<'a>(
         host: &Text,
-        files: impl Iterator<Item = Result<&'a File, Unnamed<'a>>>,
+        files: impl Iterator<Item = Result<&'a File, HiddenFile<'a>>>,
         query: &Query,
         known: &[Text],
     ) -> Self {
         let (mut seen, mut unseen, mut page) = (Groups::new(), Groups::new(), Self::default());
         for file in files {
             let is_named = file.is_ok();
-            let (Ok(file) | Err(Unnamed(file))) = file;
+            let (Ok(file) | Err(HiddenFile(file))) = file;
             // A search would tell whether a guess is a part of a hidden name, so the count ignores it.
             let groups = if is_named { &mut seen } else { &mut unseen };
             let name = if query.within.is_some() {
@@ -135,7 +135,7 @@ impl Page {
             let name = (!known.is_empty()).then(|| item.alias());
             let name = name.filter(|name| known.contains(name));
             name.map(|name| {
-                self.aliased.push(Aliased {
+                self.aliased.push(AnonymizedRow {
                     item: Item { name, ..item },
                     is_listed,
                     version,
@@ -166,8 +166,13 @@ impl Page {
     pub(crate) fn merge(&mut self, other: Self) {
         add_rows(&mut self.rows, other.rows);
         bound(&mut self.rows);
-        let order = |a: &Aliased, b: &Aliased| a.key().cmp(&b.key());
-        merge_rows(&mut self.aliased, other.aliased, order, Aliased::merge);
+        let order = |a: &AnonymizedRow, b: &AnonymizedRow| a.key().cmp(&b.key());
+        merge_rows(
+            &mut self.aliased,
+            other.aliased,
+            order,
+            AnonymizedRow::merge,
+        );
         self.end = self.end.take().into_iter().chain(other.end).min();
         add(&mut self.hidden.files, other.hidden.files);
         add(&mut self.hidden.bytes, other.hidden.bytes);
@@ -257,7 +262,7 @@ mod tests {
             if host == "me" || !it.is_private {
                 Ok(it)
             } else {
-                Err(Unnamed::of(it))
+                Err(HiddenFile::of(it))
             }
         });
         Page::of(&host.into(), files, query, known)

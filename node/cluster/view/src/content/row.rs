@@ -24,7 +24,7 @@ pub(super) struct Row {
 
 /// A row under its [alias](Item::alias).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Aliased {
+pub(super) struct AnonymizedRow {
     #[serde(flatten)]
     pub(super) item: Item,
     #[serde(default)]
@@ -33,7 +33,7 @@ pub(super) struct Aliased {
     pub(super) version: Option<Version>,
 }
 
-impl Aliased {
+impl AnonymizedRow {
     pub(super) fn key(&self) -> (&Text, Option<&Text>) {
         (&self.item.name, self.version.as_ref().map(|it| &it.id))
     }

@@ -18,7 +18,7 @@ use url::{Position, Url};
 use super::folder_listing::{Item, Tree, folders_of, names_version};
 use super::note_topic::{CLOSED, RefusalAge, Topic};
 use super::state::Notes;
-use super::version_claims::{ClaimOrigin, Claims, KnownVersions, words};
+use super::version_claims::{ClaimLocation, ClaimOrigin, KnownVersions, words};
 use crate::catalogue::Catalogue;
 use crate::catalogue::name_resolution::VersionChooser;
 use crate::{Selection, Target, moved};
@@ -59,7 +59,7 @@ fn around(request: &Fetch) -> Vec<(Fetch, String)> {
 }
 
 /// A listing that covers a folder.
-struct Listing {
+struct CoveringListing {
     version: String,
     tree: Arc<Tree>,
     /// The folder's path in the tree.
@@ -87,9 +87,9 @@ impl<'a> Folder<'a> {
         })
     }
 
-    fn claims(&self) -> Claims<'_> {
+    fn claims(&self) -> ClaimLocation<'_> {
         let name = |request: &Fetch| task_of(request, None).to_string();
-        Claims {
+        ClaimLocation {
             topic: &self.server,
             name: name(self.request),
             parts: around(self.request).iter().map(|it| name(&it.0)).collect(),
@@ -108,7 +108,7 @@ impl<'a> Folder<'a> {
     }
 
     /// The claims, and the listings that may be served. Members are asked only for the folder itself.
-    async fn known(&self, reach: Reach) -> (KnownVersions, Vec<Listing>) {
+    async fn known(&self, reach: Reach) -> (KnownVersions, Vec<CoveringListing>) {
         let mut known = self.claims().read(RefusalAge::default(), Reach::Here).await;
         let mut listings = Vec::new();
         let mut tags_differ = false;
@@ -143,7 +143,7 @@ impl<'a> Folder<'a> {
                         exactness = self.exactness(&version, reach).await;
                     }
                     tags_differ |= exactness == Some(false);
-                    listings.push(Listing {
+                    listings.push(CoveringListing {
                         version,
                         tree,
                         rest: rest.clone(),
@@ -166,7 +166,7 @@ impl<'a> Folder<'a> {
                     && let Some(tree) = self.notes.tree(&topic, &note).await
                 {
                     let exactness = self.exactness(&version, Reach::Here).await;
-                    listings.push(Listing {
+                    listings.push(CoveringListing {
                         version,
                         tree,
                         rest: String::new(),
@@ -182,7 +182,7 @@ impl<'a> Folder<'a> {
     async fn choose(
         &self,
         known: &KnownVersions,
-        listings: &[Listing],
+        listings: &[CoveringListing],
         selection: &Selection,
         asks_members: bool,
     ) -> Option<StaleResolution> {
@@ -195,7 +195,7 @@ impl<'a> Folder<'a> {
                 .iter()
                 .filter(|it| it.version == claim.version)
                 .collect();
-            let Listing {
+            let CoveringListing {
                 tree,
                 rest,
                 is_exact,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{ExtendedGrant, FileQuery, Grant, HubPath};
+use dfnode_source::hubs::{FileLookupOptions, Grant, GrantScope, HubPath};
 use dfnode_tracker::{Extent, SourceFailure};
 
 use super::state::{NOTES_DENIALS, Notes};
@@ -25,11 +25,10 @@ impl Notes {
         self: &Arc<Self>,
         request: &Fetch,
         place: &HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Result<Grant, SourceFailure> {
         // A job takes no old version, which is no reason to ask for each file of a commit.
-        let mut may_extend =
-            question.extension() != ExtendedGrant::Never || request.is_background();
+        let mut may_extend = question.extension() != GrantScope::Never || request.is_background();
         if may_extend
             && !request.has_credentials()
             && let Some(repository) = self.repository(request, place)
@@ -38,9 +37,9 @@ impl Notes {
         }
         let folder = self.same_readers(place);
         let extension = match &folder {
-            _ if !may_extend => ExtendedGrant::Never,
-            Some(folder) => ExtendedGrant::InFolder(folder),
-            None => ExtendedGrant::IfUngated,
+            _ if !may_extend => GrantScope::Never,
+            Some(folder) => GrantScope::InFolder(folder),
+            None => GrantScope::IfUngated,
         };
         let source = self.node.sources().source();
         let read = request.for_source(Extent::Probe, Vec::new());

@@ -14,17 +14,17 @@ use tracing::warn;
 
 use super::folder;
 use super::folder_listing::Tree;
-use super::repository::{JobListing, KeptPin, PublicFiles, Repository};
+use super::repository::{JobListing, PendingAccessPin, PublicFiles, Repository};
 use super::state::Notes;
 use crate::image::ImagePart;
-use crate::resolve::{File, ResolvedFiles, Source};
+use crate::resolve::{FetchMethod, File, ResolvedFiles};
 
 const TOO_LONG: &str = "its listing is too long; pin its subfolders";
 const UNFIT: &str = "its listing is too long, or leads out of the folder";
 
 /// What `resolve` has found for one name of a job. It holds the credentials of the job's author.
 pub struct ResolvedName {
-    source: Source,
+    source: FetchMethod,
     /// The request for its URL, as the node sends it.
     sent: Option<Fetch>,
     parts: Vec<ImagePart>,
@@ -35,7 +35,7 @@ pub struct ResolvedName {
     listing: Option<JobListing>,
     survey: OnceLock<PublicFiles>,
     began: Instant,
-    kept: Option<KeptPin>,
+    kept: Option<PendingAccessPin>,
     /// For how many seconds its pin keeps access.
     access_seconds: Option<u64>,
 }
@@ -99,7 +99,7 @@ impl ResolvedName {
 
     /// Why the listing of its folder cannot be kept for an outage, with the remedy.
     pub fn listing_fault(&self) -> Option<&'static str> {
-        let (Source::Listed(..), Some(sent)) = (&self.source, &self.sent) else {
+        let (FetchMethod::Listed(..), Some(sent)) = (&self.source, &self.sent) else {
             return None;
         };
         let Some(tree) = &self.tree else {
@@ -112,7 +112,7 @@ impl ResolvedName {
     /// Whether it may need a login, so that it will not be served during an outage. `None` if that cannot be told yet.
     #[dfnode_base::compiled_once]
     pub async fn is_private(&self, notes: &Arc<Notes>) -> Option<bool> {
-        if let Source::Image(_, reader, _) = &self.source {
+        if let FetchMethod::Image(_, reader, _) = &self.source {
             return reader.is_private().await;
         }
         let sent = self.sent.as_ref()?;
@@ -137,7 +137,7 @@ impl ResolvedName {
     /// pin keeps access.
     async fn notes(&mut self, notes: &Arc<Notes>, named: &Fetch) -> Result<Vec<JobNote>, String> {
         let (tree, listing) = (self.tree.take(), self.listing.take());
-        if tree.is_none() && listing.is_none() && matches!(self.source, Source::Listed(..)) {
+        if tree.is_none() && listing.is_none() && matches!(self.source, FetchMethod::Listed(..)) {
             return Err(UNFIT.to_owned());
         }
         let sent = self.sent.as_ref().ok_or("its source has failed")?;
@@ -170,7 +170,7 @@ impl ResolvedName {
         if let (Some(seconds), Some(sample)) = (self.access_seconds, survey.sample(&listing)) {
             let grant = Box::pin(with_retries(|_| notes.ask_hub(sent, &sample, true))).await;
             let sample = (sample, grant.map_err(|error| error.to_string())?.file);
-            let pin = KeptPin {
+            let pin = PendingAccessPin {
                 seconds,
                 began: self.began,
                 sample,
@@ -202,9 +202,9 @@ pub async fn of_listings(notes: &Arc<Notes>, subjects: &mut [ResolvedName]) -> V
     }
     for subject in subjects {
         let named = match &subject.source {
-            Source::Url(named) if HubPath::of(&named.url).is_none() => continue,
-            Source::Url(named) | Source::Listed(named, _) => Arc::clone(named),
-            Source::Image(_, reader, _) => {
+            FetchMethod::Url(named) if HubPath::of(&named.url).is_none() => continue,
+            FetchMethod::Url(named) | FetchMethod::Listed(named, _) => Arc::clone(named),
+            FetchMethod::Image(_, reader, _) => {
                 let parts: Vec<_> = subject.parts.iter().collect();
                 all.extend(Box::pin(reader.claims(&parts)).await);
                 continue;
@@ -249,7 +249,7 @@ pub async fn of_read(notes: &Arc<Notes>, subjects: &[ResolvedName]) -> Vec<JobNo
             let found = folder::exactness_for_job(notes, sent, version, is_exact).await;
             all.extend(found.unwrap_or_default());
         }
-        if let Source::Image(_, reader, _) = &subject.source {
+        if let FetchMethod::Image(_, reader, _) = &subject.source {
             let parts: Vec<_> = subject.parts.iter().collect();
             all.extend(Box::pin(reader.notes(&parts)).await);
         }

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use dfnode_http::OutageTimeout;
+use dfnode_http::FallbackTimeout;
 use dfnode_node::internal_api::JobNote;
 use dfnode_node::notes::{Found, Note, Reach};
 use dfnode_node::ops::SoughtTask;
@@ -150,7 +150,7 @@ impl Topic {
     /// have no time left for that.
     pub(crate) async fn preparing<T>(&self, lapsing: impl Future<Output = T>) -> T {
         let preparing = Box::pin(async {
-            sleep(2 * OutageTimeout::LATE).await;
+            sleep(2 * FallbackTimeout::LATE).await;
             self.node.hooks().find_silent(&self.url).await;
             std::future::pending().await
         });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dfnode_http::OutageTimeout;
+use dfnode_http::FallbackTimeout;
 use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::HubPath;
@@ -48,7 +48,7 @@ impl Notes {
             .ask_or_recall(
                 &place.endpoint,
                 asking,
-                self.outage_reason(request, OutageTimeout::BRIEF),
+                self.outage_reason(request, FallbackTimeout::BRIEF),
                 is_down,
                 |_| recall(Reach::Wide),
             )

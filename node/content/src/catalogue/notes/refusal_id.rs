@@ -72,12 +72,12 @@ impl Topic {
 }
 
 /// Hands out the ids of one writer.
-pub(super) struct RefusalIds {
+pub(super) struct RefusalIdGenerator {
     writer: u64,
     count: AtomicU64,
 }
 
-impl RefusalIds {
+impl RefusalIdGenerator {
     pub(super) fn new() -> Self {
         Self {
             writer: seed(),
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn ages_order_only_refusals_that_did_not_know_each_other() {
-        let (own, other) = (RefusalIds::new(), RefusalIds::new());
+        let (own, other) = (RefusalIdGenerator::new(), RefusalIdGenerator::new());
         let first = own.after(None);
         let aged = |id: RefusalId, seconds| {
             let mut note = Note::new(serde_json::to_string(&id).unwrap());

@@ -27,15 +27,15 @@ use dfnode_http::Allowlist;
 use dfnode_node::get::Fetch;
 use dfnode_node::internal_api::JobNote;
 use dfnode_node::notes::{Note, Reach};
-use dfnode_source::hubs::{File, FileQuery, HubPath, is_hash};
+use dfnode_source::hubs::{File, FileLookupOptions, HubPath, is_hash};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use self::anonymous_refusals::AnonymousRefusals;
+use self::anonymous_refusals::RefusalCutoff;
 use self::availability::SearchDepth;
 pub use self::branch::WantedFiles;
 pub(super) use self::job_listing::JobListing;
-pub(super) use self::kept_access::KeptPin;
+pub(super) use self::kept_access::PendingAccessPin;
 pub(super) use self::public_files::PublicFiles;
 use super::folder_listing::{Tree, folders_of};
 use super::note_topic::{RefusalAge, Topic, answer_in, key_of};
@@ -47,7 +47,7 @@ pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
 const FILES: &str = "files";
 /// The kind of tree that anybody may list. A gated repository allows only that.
 const LISTING: &str = "listing";
-pub(super) const AFRESH: FileQuery = FileQuery {
+pub(super) const AFRESH: FileLookupOptions = FileLookupOptions {
     max_age: Duration::ZERO,
     wants_details: false,
 };
@@ -279,7 +279,7 @@ impl Repository {
                 return true;
             }
         }
-        self.known(AnonymousRefusals::default(), Reach::Here)
+        self.known(RefusalCutoff::default(), Reach::Here)
             .await
             .has_job()
     }
@@ -289,7 +289,7 @@ impl Repository {
         &self,
         kind: &str,
         commit: &str,
-        closure: AnonymousRefusals,
+        closure: RefusalCutoff,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let folders: Vec<_> = folders_of(&self.place.path).collect();
@@ -317,7 +317,7 @@ impl Repository {
     async fn listing(
         &self,
         commit: &str,
-        closure: AnonymousRefusals,
+        closure: RefusalCutoff,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         for (kind, reach) in [
@@ -341,7 +341,7 @@ impl Repository {
     async fn commit(
         &self,
         wanted: WantedFiles<'_>,
-        closure: AnonymousRefusals,
+        closure: RefusalCutoff,
         reach: Reach,
     ) -> Option<(String, Option<StaleResolution>)> {
         if !self.is_branch() {
@@ -395,7 +395,7 @@ impl Repository {
     async fn file_at(
         &self,
         commit: &str,
-        closure: AnonymousRefusals,
+        closure: RefusalCutoff,
         reach: Reach,
     ) -> Option<(Option<File>, bool)> {
         let of_file = self.for_file(closure).await;

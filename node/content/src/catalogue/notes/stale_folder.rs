@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_api::stale_if_error::Attempt;
-use dfnode_http::OutageTimeout;
+use dfnode_http::FallbackTimeout;
 use dfnode_node::notes::Reach;
 use dfnode_source::Page;
 use dfnode_tracker::SourceFailure;
@@ -35,7 +35,7 @@ impl Notes {
         let answered = select! {
             biased;
             answer = &mut asking => Ok(answer),
-            outage_reason = self.outage_reason(request, OutageTimeout::PATIENT) => Err(outage_reason),
+            outage_reason = self.outage_reason(request, FallbackTimeout::PATIENT) => Err(outage_reason),
         };
         let is_lasting = match &answered {
             Ok(Err(SourceFailure::Busy { retry_after_ms, .. }))

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use dfnode_api::sources::RETRY_PAUSES;
 use dfnode_api::stale_if_error::Attempt;
-use dfnode_http::{OutageReason, OutageTimeout};
+use dfnode_http::{FallbackTimeout, StopWaitingReason};
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::Page;
-use dfnode_source::hubs::{File, FileQuery, HubPath};
+use dfnode_source::hubs::{File, FileLookupOptions, HubPath};
 use dfnode_tracker::SourceFailure;
 use tokio::select;
 use tokio::time::Instant;
@@ -24,9 +24,9 @@ use super::state::Notes;
 use crate::Selection;
 
 /// How long `get` waits for a hub that is alive before a job's notes answer.
-pub(super) const HUB_WAIT: OutageTimeout = OutageTimeout {
+pub(super) const HUB_WAIT: FallbackTimeout = FallbackTimeout {
     limit: super::state::LIVE_HUB_TIMEOUT,
-    ..OutageTimeout::PATIENT
+    ..FallbackTimeout::PATIENT
 };
 
 /// Which notes may answer.
@@ -41,8 +41,8 @@ pub(super) enum UsableNotes {
 
 impl UsableNotes {
     /// A hub that has left a question unanswered is not worth retries.
-    fn after(self, outage_reason: Option<OutageReason>, request: &Fetch) -> Self {
-        if outage_reason == Some(OutageReason::Down) && !request.is_background() {
+    fn after(self, outage_reason: Option<StopWaitingReason>, request: &Fetch) -> Self {
+        if outage_reason == Some(StopWaitingReason::Down) && !request.is_background() {
             Self::All
         } else {
             self
@@ -102,7 +102,7 @@ impl Notes {
         self: &Arc<Self>,
         request: &Fetch,
         place: &HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Result<Result<File, SourceFailure>, NotedFile> {
         Box::pin(self.ask_file(
             request,
@@ -128,15 +128,15 @@ impl Notes {
         self: &Arc<Self>,
         request: &Fetch,
         place: &HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
         allowed: UsableNotes,
-        wait: OutageTimeout,
+        wait: FallbackTimeout,
     ) -> Result<Result<File, SourceFailure>, NotedFile> {
         let (asked, asking) = (Instant::now(), self.authorize(request, place, question));
         let Some(repository) = self.repository(request, place) else {
             return Ok(asking.await.map(|it| it.file));
         };
-        let recall = |allowed: UsableNotes, outage_reason: Option<OutageReason>| {
+        let recall = |allowed: UsableNotes, outage_reason: Option<StopWaitingReason>| {
             Box::pin(recall_file(&repository, request, allowed, outage_reason))
         };
         let answer = self
@@ -185,7 +185,7 @@ impl Notes {
         attempt: Attempt<'_>,
     ) -> Result<Page, SourceFailure> {
         let (request, place, read) = (attempt.request, &repository.place, probe(attempt.request));
-        let recall = |allowed: UsableNotes, outage_reason: Option<OutageReason>| {
+        let recall = |allowed: UsableNotes, outage_reason: Option<StopWaitingReason>| {
             let repository = &repository;
             Box::pin(async move {
                 if allowed == UsableNotes::None {
@@ -256,7 +256,7 @@ async fn recall_file(
     repository: &Repository,
     request: &Fetch,
     allowed: UsableNotes,
-    outage_reason: Option<OutageReason>,
+    outage_reason: Option<StopWaitingReason>,
 ) -> Option<NotedFile> {
     if allowed == UsableNotes::None {
         return None;
@@ -279,7 +279,7 @@ async fn recall_file(
     // A hub that has yet to answer may still give what the cluster cannot.
     if let Some(outage_reason) = outage_reason {
         let is_there = repository.is_in_cluster(file).await;
-        if !is_there.unwrap_or(recalled.is_held || outage_reason == OutageReason::Down) {
+        if !is_there.unwrap_or(recalled.is_held || outage_reason == StopWaitingReason::Down) {
             return None;
         }
     }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use dfnode_api::stale_if_error::{
     Answer, Attempt, DescribedBy, FileFilters, StaleIfError, StaleResolution,
 };
-use dfnode_http::{OutageReason, OutageTimeout};
+use dfnode_http::{FallbackTimeout, StopWaitingReason};
 use dfnode_node::get::Fetch;
-use dfnode_source::hubs::{File, FileQuery, HubPath};
+use dfnode_source::hubs::{File, FileLookupOptions, HubPath};
 use dfnode_source::{Page, ReadRequest, Redacted};
 use dfnode_tracker::{Extent, SourceFailure};
 use tokio::time::timeout;
@@ -52,7 +52,11 @@ impl Notes {
         self.node.routes().report_refusals_to(notes);
     }
 
-    pub(super) async fn outage_reason(&self, request: &Fetch, wait: OutageTimeout) -> OutageReason {
+    pub(super) async fn outage_reason(
+        &self,
+        request: &Fetch,
+        wait: FallbackTimeout,
+    ) -> StopWaitingReason {
         let source = self.node.sources().source();
         Box::pin(source.outage_reason(&probe(request), wait)).await
     }
@@ -68,7 +72,7 @@ impl Notes {
         }
         let read = probe(&folder);
         let listing = self.node.sources().source().list(&read, None);
-        let answer = timeout(OutageTimeout::PATIENT.silence, listing).await;
+        let answer = timeout(FallbackTimeout::PATIENT.silence, listing).await;
         answer.ok().is_none_or(|it| is_down(&it))
     }
 }
@@ -78,7 +82,7 @@ impl StaleIfError for Notes {
         self: Arc<Self>,
         attempt: Attempt<'a>,
         place: &'a HubPath,
-        question: FileQuery,
+        question: FileLookupOptions,
     ) -> Answer<'a, (File, DescribedBy)> {
         Box::pin(async move {
             match self
@@ -150,7 +154,7 @@ impl StaleIfError for Notes {
             );
             self.spawn(Box::pin(async move {
                 let renewing = repository.renew_access(&caller, None);
-                let _ = timeout(OutageTimeout::PATIENT.silence, renewing).await;
+                let _ = timeout(FallbackTimeout::PATIENT.silence, renewing).await;
                 drop(permit);
             }));
             Ok(true)

@@ -5,12 +5,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_http::{OutageReason, OutageTimeout};
+use dfnode_http::{FallbackTimeout, StopWaitingReason};
 use dfnode_node::Handle;
 use dfnode_node::get::Fetch;
 use dfnode_node::internal_api::{Incident, Incidents};
 use dfnode_node::notes::Note;
-use dfnode_source::hubs::{ExtendedGrant, FileQuery, Grant, HubPath};
+use dfnode_source::hubs::{FileLookupOptions, Grant, GrantScope, HubPath};
 use dfnode_tracker::{Extent, SourceFailure};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -23,7 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use super::folder_listing::{MAX_TREE_BYTES, Tree};
 use super::note_topic::{Key, RENEWAL, Topic, key_of};
-use super::refusal_id::RefusalIds;
+use super::refusal_id::RefusalIdGenerator;
 use crate::upstream::{ExpiringMap, KeyedLocks};
 
 /// How long a hub that is alive gets before notes answer a caller who has no timeout.
@@ -63,7 +63,7 @@ pub(super) enum AnonymousAccess {
 }
 
 /// The way of one token through the files of a pin.
-pub(super) struct TokenProgress {
+pub(super) struct TokenGrantProgress {
     /// The time of the oldest grant.
     pub(super) since: Instant,
     /// The same in Unix milliseconds, which also pass while the host is suspended.
@@ -89,8 +89,8 @@ pub struct Notes {
     pub(super) gated: ExpiringMap<Key>,
     /// The tokens whose refusal was noted without a search for their acceptance.
     pub(super) refused: ExpiringMap<Key>,
-    pub(super) refusal_ids: RefusalIds,
-    pub(super) tallies: Mutex<ExpiringMap<Key, Arc<Mutex<TokenProgress>>>>,
+    pub(super) refusal_ids: RefusalIdGenerator,
+    pub(super) tallies: Mutex<ExpiringMap<Key, Arc<Mutex<TokenGrantProgress>>>>,
     /// Limits the questions that renew kept access.
     pub(super) renewals: Arc<Semaphore>,
     /// The keys of the [coalesced](Self::spawn_coalesced) work that has not begun.
@@ -114,7 +114,7 @@ impl Notes {
             full_names: ExpiringMap::new(LATELY),
             down: ExpiringMap::new(LATELY),
             refused: ExpiringMap::new(RENEWAL),
-            refusal_ids: RefusalIds::new(),
+            refusal_ids: RefusalIdGenerator::new(),
             gated: ExpiringMap::new(LATELY),
             tallies: Mutex::new(ExpiringMap::with_limit(TALLY_TIME, MAX_TALLIES)),
             renewals: Arc::new(Semaphore::new(PARALLEL_QUESTIONS)),
@@ -165,13 +165,13 @@ impl Notes {
     }
 
     /// How long a hub gets when one of its own clients waits.
-    pub fn wait_of_clients() -> OutageTimeout {
-        OutageTimeout::PATIENT.before(CLIENT_TIMEOUT)
+    pub fn wait_of_clients() -> FallbackTimeout {
+        FallbackTimeout::PATIENT.before(CLIENT_TIMEOUT)
     }
 
     /// The same for a description or a listing, on which those clients have no timeout.
-    pub fn wait_for_listings() -> OutageTimeout {
-        OutageTimeout {
+    pub fn wait_for_listings() -> FallbackTimeout {
+        FallbackTimeout {
             limit: LIVE_HUB_TIMEOUT,
             ..Self::wait_of_clients()
         }
@@ -185,9 +185,9 @@ impl Notes {
         &self,
         server: &str,
         asking: impl Future<Output = T>,
-        lapsing: impl Future<Output = OutageReason>,
+        lapsing: impl Future<Output = StopWaitingReason>,
         is_down: impl FnOnce(&T) -> bool,
-        recall: impl FnOnce(Option<OutageReason>) -> R,
+        recall: impl FnOnce(Option<StopWaitingReason>) -> R,
     ) -> Result<T, N> {
         let mut asking = pin!(asking);
         let answered = select! {
@@ -198,12 +198,12 @@ impl Notes {
         let outage_reason = answered.as_ref().err().copied();
         if answered.as_ref().ok().is_none_or(is_down) {
             let noted = recall(outage_reason).await;
-            if (noted.is_some() || outage_reason != Some(OutageReason::Late))
+            if (noted.is_some() || outage_reason != Some(StopWaitingReason::Late))
                 && let Ok(url) = server.parse()
             {
                 let (server, cause) = (
                     Incidents::server_of(&url),
-                    outage_reason.map_or("", OutageReason::cause),
+                    outage_reason.map_or("", StopWaitingReason::cause),
                 );
                 self.node
                     .hooks()
@@ -236,12 +236,12 @@ impl Notes {
         } else {
             LATELY
         };
-        let question = FileQuery {
+        let question = FileLookupOptions {
             max_age,
             wants_details,
         };
         let source = self.node.sources().source();
-        let asking = source.authorize(&read, file, question, ExtendedGrant::Never);
+        let asking = source.authorize(&read, file, question, GrantScope::Never);
         NOTES_DENIALS.scope((), asking).await
     }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::note_topic::{RENEWAL, RefusalAge, Topic, key_of};
 use crate::catalogue::name_resolution::{self, JOB_STEP, VersionClaim};
-use crate::catalogue::{Catalogue, LastVersion};
+use crate::catalogue::{Catalogue, LastNumberedVersion};
 
 /// Ends the JSON of a plain note that has a claim beside it, so that its age orders nothing.
 pub(crate) const HAS_CLAIM: char = '\n';
@@ -153,7 +153,7 @@ fn text_of(latest_first: &[VersionClaim]) -> String {
 }
 
 /// Where the claims of one name are.
-pub(crate) struct Claims<'a> {
+pub(crate) struct ClaimLocation<'a> {
     pub(crate) topic: &'a Topic,
     /// What downloads make claims about.
     pub(crate) name: String,
@@ -163,7 +163,7 @@ pub(crate) struct Claims<'a> {
     pub(crate) family: String,
 }
 
-impl<'a> Claims<'a> {
+impl<'a> ClaimLocation<'a> {
     /// The claims of a name that has no parts.
     pub(crate) fn of(topic: &'a Topic, name: &str) -> Self {
         Self {
@@ -215,7 +215,7 @@ impl<'a> Claims<'a> {
         {
             return None;
         }
-        let sighting = LastVersion {
+        let sighting = LastNumberedVersion {
             version: version.to_owned(),
             asked,
             numbered: Instant::now(),

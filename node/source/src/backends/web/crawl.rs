@@ -16,7 +16,7 @@ use super::index_page::{IndexPage, has_type};
 use super::link_scope::{Folder, names_of, shows_more};
 use super::probe::{self, LinkTarget};
 use crate::file_names::{extension, is_page, is_same_path};
-use crate::listing::{Entry, PageBudget};
+use crate::listing::{Entry, PageMemoryBudget};
 use crate::redact::host_of;
 use crate::request::metadata_requests::Requester;
 use crate::response::failure::final_;
@@ -33,13 +33,13 @@ const MAX_OPTIONAL: usize = 256;
 
 /// What the links with one extension have led to.
 #[derive(Default)]
-struct KindsByExtension {
+struct ExtensionCounts {
     files: usize,
     broken: usize,
     has_others: bool,
 }
 
-impl KindsByExtension {
+impl ExtensionCounts {
     const fn count(&mut self, kind: &LinkTarget) {
         match kind {
             LinkTarget::File => self.files += 1,
@@ -64,13 +64,13 @@ struct Crawl {
     /// The paths that have turned out to be folders.
     slashless: BTreeSet<String>,
     /// By extension.
-    samples: BTreeMap<String, KindsByExtension>,
+    samples: BTreeMap<String, ExtensionCounts>,
     /// The further pages to read, each with the query that its link has.
     further: VecDeque<(Url, String)>,
     seen_pages: BTreeSet<Url>,
     /// The hashes of the entries of each page.
     seen_contents: BTreeSet<[u8; 32]>,
-    budget: PageBudget,
+    budget: PageMemoryBudget,
 }
 
 /// The entries of the requester's folder, which lies `depth` levels below the top of the download.
@@ -121,7 +121,7 @@ pub(super) async fn entries(
         further: VecDeque::new(),
         seen_pages: BTreeSet::new(),
         seen_contents: BTreeSet::new(),
-        budget: PageBudget::default(),
+        budget: PageMemoryBudget::default(),
     };
     crawl.take(&page, file.is_some())?;
     while !crawl.further.is_empty() || !crawl.unsure.is_empty() {
@@ -395,7 +395,7 @@ impl Crawl {
                 .get(&entry.path)
                 .is_some_and(|it| it.contains(&entry));
             if is_wanted
-                && (!samples.is_some_and(KindsByExtension::are_enough) || is_page(&entry.path))
+                && (!samples.is_some_and(ExtensionCounts::are_enough) || is_page(&entry.path))
             {
                 batch.push(entry);
             }

@@ -22,7 +22,7 @@ use crate::listing::{BY_INDEX, Entry, Page};
 use crate::request::metadata_requests::Requester;
 use crate::request::send::FinalResponse;
 use crate::response::failure::{SourceFuture, final_};
-use crate::sign::HttpRules;
+use crate::sign::HttpDialect;
 
 /// The cursor for the folders below the first, if that has shown that the server speaks WebDAV.
 const BY_WEBDAV: &str = "webdav";
@@ -32,7 +32,7 @@ const FOLDER_TIMEOUT: Duration = Duration::from_mins(15);
 /// A scheme.
 pub(super) struct Web(pub(super) &'static str);
 
-impl HttpRules for Web {}
+impl HttpDialect for Web {}
 
 impl Backend for Web {
     fn scheme(&self) -> &'static str {

@@ -5,7 +5,7 @@ use url::Url;
 
 use super::link_scope::{Folder, names_of};
 use crate::backends::xml::{self, Fields};
-use crate::listing::{Entry, PageBudget};
+use crate::listing::{Entry, PageMemoryBudget};
 use crate::response::failure::final_;
 
 /// Returns the entries of `folder`. Fails unless each record of `text` is the folder or lies in it.
@@ -27,7 +27,7 @@ pub(crate) fn entries(folder: &Folder, text: &str) -> Result<Vec<Entry>, SourceF
     // The shortest path is the folder's own, but some servers leave that record out.
     let is_child = |path: Vec<String>| path.len() == outer.len() + 1 && path.starts_with(&outer);
     let inner = shortest.filter(|_| !paths().all(is_child)).unwrap_or(outer);
-    let (mut entries, mut budget) = (Vec::new(), PageBudget::default());
+    let (mut entries, mut budget) = (Vec::new(), PageMemoryBudget::default());
     for fields in &records {
         if fields.get("status").is_some_and(|it| it.contains(" 507")) {
             return Err(final_(

@@ -40,7 +40,7 @@ async fn only_a_strong_digest_admits_a_file() {
     );
     let right = Digest::Blake3(blake3::hash(&scene.whole()).into());
     let (whole, signer) = (verify(right).await.unwrap(), PeerId::from_bytes([7; 32]));
-    let version = NewTask {
+    let version = ImportedTask {
         task: task(1),
         meta: scene.meta.clone(),
         about: About::default(),

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::containerd::{BLOBS_FOLDER, Layers, Scanner};
 use crate::outside::reference::MAX_REFERENCES;
-use crate::outside::{HashedFile, OfferError, ShareName};
+use crate::outside::{HashedFile, OfferError, ShareTaskIdentity};
 use crate::whole_digest::{Algorithm, Hasher};
 
 struct Scene {
@@ -393,7 +393,7 @@ async fn references_are_bounded() {
     let share = HashedFile::of(file, &limit)
         .await
         .unwrap()
-        .shared_as(ShareName {
+        .shared_as(ShareTaskIdentity {
             task: task(1),
             version: dfnode_tracker::VersionId::from_bytes([1; 32]),
             url: String::new(),

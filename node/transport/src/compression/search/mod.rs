@@ -1,7 +1,7 @@
 //! Finds where the bytes of a block lay in the base, without knowing any file format.
 //!
 //! A *shift* is a byte's offset in the base minus its offset in the new version. The search tries likely shifts,
-//! and then the [`Samples`] of the whole base. Bytes count as found if most of them are equal.
+//! and then the [`BaseSamples`] of the whole base. Bytes count as found if most of them are equal.
 //!
 //! A longer header or file name moves all later bytes of a checkpoint, and `torch.save` may move each tensor by another
 //! shift. Hashes of chunks would not help, because with 2 % of the values changed, equal runs have about 100 bytes.
@@ -32,8 +32,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub(super) use self::index::{differences, is_match};
-use self::samples::Samples;
-use self::window::{MARGIN_BYTES, Window};
+use self::samples::BaseSamples;
+use self::window::{BaseWindow, MARGIN_BYTES};
 
 /// The limit on the segments of one block.
 pub(crate) const MAX_SEGMENTS: usize = 4096;
@@ -91,7 +91,7 @@ pub(crate) struct MatchFinder {
     length: u64,
     /// By offset in the new version.
     shifts: Mutex<BTreeMap<u64, i64>>,
-    samples: Mutex<Option<Samples>>,
+    samples: Mutex<Option<BaseSamples>>,
 }
 
 impl MatchFinder {
@@ -146,7 +146,7 @@ impl MatchFinder {
     fn far_shift(&self, search: &Search<'_>, gap: Range<usize>) -> Option<i64> {
         let offset = search.offset + gap.start as u64;
         let mut samples = self.samples.lock();
-        let samples = samples.get_or_insert_with(|| Samples::new(search.old.length));
+        let samples = samples.get_or_insert_with(|| BaseSamples::new(search.old.length));
         samples.read_more(search.old, offset);
         let mut shifts = samples.shifts(&search.block[gap], offset);
         shifts.find(|shift| !search.has_tried(*shift))
@@ -187,7 +187,7 @@ impl Search<'_> {
         }
         self.tried.push(shift);
         for gap in self.gaps() {
-            if let Some(window) = Window::read(self, &gap, shift) {
+            if let Some(window) = BaseWindow::read(self, &gap, shift) {
                 self.matches.extend(window.matches(gap.start, shift));
             }
         }

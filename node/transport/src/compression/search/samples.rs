@@ -15,14 +15,14 @@ const MAX_SPACING_BYTES: u64 = 256 * 1024;
 /// The limit on samples, which takes precedence. They take 2.3 MiB with their index.
 const MAX_SAMPLES: u64 = 4096;
 
-pub(super) struct Samples {
+pub(super) struct BaseSamples {
     spacing: u64,
     bytes: Vec<u8>,
     index: Index,
     unread: Vec<usize>,
 }
 
-impl Samples {
+impl BaseSamples {
     pub(super) fn new(base_length: u64) -> Self {
         let spacing = (base_length / USUAL_SAMPLES).clamp(MIN_SPACING_BYTES, MAX_SPACING_BYTES);
         // An odd spacing does not keep meeting the padding or the headers of aligned records.

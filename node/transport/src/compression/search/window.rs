@@ -22,7 +22,7 @@ const MAX_SKIP_BYTES: usize = 512;
 /// The look back for the start of a match ends once differences outweigh gains by this many bytes.
 const MAX_LOSS: isize = 32;
 
-pub(super) struct Window<'a> {
+pub(super) struct BaseWindow<'a> {
     /// The block, up to the end of the part.
     block: &'a [u8],
     old: Bytes,
@@ -31,7 +31,7 @@ pub(super) struct Window<'a> {
     index: OnceCell<Index>,
 }
 
-impl<'a> Window<'a> {
+impl<'a> BaseWindow<'a> {
     pub(super) fn read(search: &Search<'a>, part: &Range<usize>, shift: i64) -> Option<Self> {
         let place = |at| search.place(at, shift).unwrap_or(0);
         let start = place(part.start).saturating_sub(MARGIN_BYTES);

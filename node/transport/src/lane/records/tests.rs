@@ -12,7 +12,12 @@ use crate::lane::protocol::{
 };
 
 const SECRET: Secret = [7; 32];
-const KINDS: [Kind; 4] = [Kind::Ready, Kind::Header, Kind::Payload, Kind::Answer];
+const KINDS: [RecordKind; 4] = [
+    RecordKind::Ready,
+    RecordKind::Header,
+    RecordKind::Payload,
+    RecordKind::Answer,
+];
 
 fn suites() -> [Suite; 4] {
     Suite::ALL.map(|(_, suite)| suite)
@@ -29,11 +34,14 @@ async fn connection() -> (OwnedWriteHalf, OwnedReadHalf) {
 }
 
 /// The bytes on the wire for `contents`, starting with record number `first`.
-async fn sealed(suite: Suite, first: u64, contents: &[(Kind, &[u8])]) -> Vec<u8> {
+async fn sealed(suite: Suite, first: u64, contents: &[(RecordKind, &[u8])]) -> Vec<u8> {
     let (near, mut far) = connection().await;
     let mut writer = RecordWriter::new(near, Cipher::new(suite, SECRET));
     for _ in 0..first {
-        writer.cipher.seal(Kind::Payload, &[], &mut []).unwrap();
+        writer
+            .cipher
+            .seal(RecordKind::Payload, &[], &mut [])
+            .unwrap();
     }
     writer.write(contents).await.unwrap();
     drop(writer);
@@ -58,7 +66,7 @@ async fn reader_of(suite: Suite, wire: Vec<u8>, step: usize) -> RecordReader {
 /// The payloads that open before the first error.
 async fn opened(suite: Suite, wire: Vec<u8>, step: usize) -> Vec<Vec<u8>> {
     let (mut reader, mut contents) = (reader_of(suite, wire, step).await, Vec::new());
-    while let Ok(content) = reader.read(Kind::Payload, &mut [0; 64]).await {
+    while let Ok(content) = reader.read(RecordKind::Payload, &mut [0; 64]).await {
         contents.push(content.to_vec());
     }
     contents
@@ -66,7 +74,7 @@ async fn opened(suite: Suite, wire: Vec<u8>, step: usize) -> Vec<Vec<u8>> {
 
 async fn skip(reader: &mut RecordReader) -> io::Result<usize> {
     loop {
-        if let Some(length) = reader.skip_some(Kind::Payload).await? {
+        if let Some(length) = reader.skip_some(RecordKind::Payload).await? {
             return Ok(length);
         }
     }
@@ -76,7 +84,12 @@ async fn skip(reader: &mut RecordReader) -> io::Result<usize> {
 async fn records_open_however_they_are_cut() {
     let contents: [&[u8]; 3] = [b"first", b"", b"the third"];
     for suite in suites() {
-        let wire = sealed(suite, 0, &contents.map(|content| (Kind::Payload, content))).await;
+        let wire = sealed(
+            suite,
+            0,
+            &contents.map(|content| (RecordKind::Payload, content)),
+        )
+        .await;
         for step in 1..=wire.len() {
             assert_eq!(opened(suite, wire.clone(), step).await, contents);
         }
@@ -87,14 +100,14 @@ async fn records_open_however_they_are_cut() {
 async fn altered_repeated_and_moved_records_fail() {
     for suite in suites() {
         let count = async |wire| opened(suite, wire, 100).await.len();
-        let wire = sealed(suite, 0, &[(Kind::Payload, b"first")]).await;
+        let wire = sealed(suite, 0, &[(RecordKind::Payload, b"first")]).await;
         for at in 0..wire.len() {
             let mut altered = wire.clone();
             altered[at] ^= 1;
             assert_eq!(count(altered).await, 0, "byte {at}");
         }
         assert_eq!(count(wire.repeat(2)).await, 1);
-        let second = sealed(suite, 1, &[(Kind::Payload, b"second")]).await;
+        let second = sealed(suite, 1, &[(RecordKind::Payload, b"second")]).await;
         assert_eq!(count(second).await, 0);
     }
 }
@@ -102,7 +115,7 @@ async fn altered_repeated_and_moved_records_fail() {
 #[tokio::test]
 async fn altered_records_fail_even_when_skipped() {
     for suite in suites() {
-        let wire = sealed(suite, 0, &[(Kind::Payload, b"first")]).await;
+        let wire = sealed(suite, 0, &[(RecordKind::Payload, b"first")]).await;
         let mut reader = reader_of(suite, wire.clone(), 3).await;
         assert_eq!(skip(&mut reader).await.unwrap(), 5);
         for at in 0..wire.len() {
@@ -117,19 +130,22 @@ async fn altered_records_fail_even_when_skipped() {
 #[tokio::test]
 async fn a_record_abandoned_halfway_still_opens() {
     for suite in suites() {
-        let contents = [(Kind::Payload, &b"unwanted"[..]), (Kind::Header, b"next")];
+        let contents = [
+            (RecordKind::Payload, &b"unwanted"[..]),
+            (RecordKind::Header, b"next"),
+        ];
         let wire = sealed(suite, 0, &contents).await;
         let (start, rest) = wire.split_at(PREFIX_BYTES + 3);
         let (mut near, far) = connection().await;
         let mut reader = RecordReader::new(far, Cipher::new(suite, SECRET));
         let mut buffer = [0; 64];
         near.write_all(start).await.unwrap();
-        let read = reader.read_some(Kind::Payload, &mut buffer).await;
+        let read = reader.read_some(RecordKind::Payload, &mut buffer).await;
         assert_eq!(read.unwrap(), None);
         reader.abandon(&buffer);
         near.write_all(rest).await.unwrap();
         assert_eq!(skip(&mut reader).await.unwrap(), 8);
-        let next = reader.read(Kind::Header, &mut buffer).await;
+        let next = reader.read(RecordKind::Header, &mut buffer).await;
         assert_eq!(next.unwrap(), b"next");
     }
 }
@@ -173,7 +189,7 @@ async fn records_are_short_after_a_slow_write() {
         tokio::time::sleep(SLOW_WRITE).await;
         let mut reader = RecordReader::new(far, Cipher::new(suite, SECRET));
         let (mut buffer, mut lengths) = (vec![0; MAX_RECORD_BYTES], Vec::new());
-        while let Ok(content) = reader.read(Kind::Payload, &mut buffer).await {
+        while let Ok(content) = reader.read(RecordKind::Payload, &mut buffer).await {
             lengths.push(content.len());
         }
         lengths
@@ -198,7 +214,11 @@ async fn answers_wait_only_for_arrived_blocks() {
         length: 100,
     };
     let header = header.encode();
-    let blocks = [(Kind::Header, &header[..]), (Kind::Payload, &[0; 100])].repeat(3);
+    let blocks = [
+        (RecordKind::Header, &header[..]),
+        (RecordKind::Payload, &[0; 100]),
+    ]
+    .repeat(3);
     let mut wire = sealed(suite, 0, &blocks).await;
     wire.pop();
     let (near, far) = connection().await;
@@ -223,8 +243,15 @@ async fn answers_wait_only_for_arrived_blocks() {
 /// The hashes were computed in Python from the rules in docs/internals/protocol.md.
 #[tokio::test]
 async fn records_have_the_documented_format() {
-    let old = [(Kind::Header, &b"one"[..]), (Kind::Payload, &[2; 1000])];
-    let new = [&old[..], &[(Kind::Ready, &[]), (Kind::Answer, &[1])]].concat();
+    let old = [
+        (RecordKind::Header, &b"one"[..]),
+        (RecordKind::Payload, &[2; 1000]),
+    ];
+    let new = [
+        &old[..],
+        &[(RecordKind::Ready, &[]), (RecordKind::Answer, &[1])],
+    ]
+    .concat();
     let formats = [
         (
             "dfnode-lane/3-aegis",

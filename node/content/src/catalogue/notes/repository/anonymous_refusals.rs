@@ -19,7 +19,7 @@ use crate::catalogue::notes::refusal_id::{RefusalId, covers, latest};
 
 /// The name of the refusal in the topic that all spellings of a repository share.
 const REFUSAL: &str = "refusal";
-/// The name of the note that anybody may list the repository. Its text is an [`AnswerTime`].
+/// The name of the note that anybody may list the repository. Its text is an [`AskedAt`].
 pub(super) const LISTED: &str = "listed";
 /// An answer counts on all hosts if it was asked for this long after a refusal. If the answer does not name that refusal,
 /// hosts can only compare the ages of the two, and a note's time in transit makes those inexact.
@@ -68,7 +68,7 @@ fn bit_of(path: &str) -> (usize, u64) {
 
 /// When the answers in a note were asked for.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct AnswerTime {
+pub(super) struct AskedAt {
     /// The refusal that is known to have come before them, or to be one of them. Ages could not order the two.
     after: Option<RefusalId>,
     /// How long before the note.
@@ -77,7 +77,7 @@ pub(super) struct AnswerTime {
 
 /// What the last refusal has ended.
 #[derive(Clone, Copy, Default)]
-pub(super) struct AnonymousRefusals {
+pub(super) struct RefusalCutoff {
     /// For branches, listings and absent files.
     pub(super) names: RefusalAge,
     /// For the right to read a file.
@@ -87,7 +87,7 @@ pub(super) struct AnonymousRefusals {
     pub(super) asks_keepers: bool,
 }
 
-impl AnonymousRefusals {
+impl RefusalCutoff {
     pub(super) const fn id(&self) -> Option<RefusalId> {
         self.refusal.id
     }
@@ -99,7 +99,7 @@ impl AnonymousRefusals {
     }
 
     /// Whether the refusal came before the answers in `note`.
-    pub(super) fn precede(&self, note: &Note, time: AnswerTime) -> bool {
+    pub(super) fn precede(&self, note: &Note, time: AskedAt) -> bool {
         let mut age = note.age.saturating_add(Duration::from_millis(time.lag_ms));
         // Answers that knew only earlier refusals may have overtaken this one in transit.
         if self.id().is_none() || time.after.is_none() || covers(self.id(), time.after) {
@@ -109,8 +109,8 @@ impl AnonymousRefusals {
     }
 
     /// The time of answers that were `asked` for with the knowledge of this refusal.
-    pub(super) fn time_of(&self, asked: Instant) -> AnswerTime {
-        AnswerTime {
+    pub(super) fn time_of(&self, asked: Instant) -> AskedAt {
+        AskedAt {
             after: self.id(),
             lag_ms: lag_ms(asked),
         }
@@ -129,7 +129,7 @@ impl Repository {
     }
 
     #[dfnode_base::compiled_once]
-    pub(super) async fn closures(&self, reach: Reach) -> AnonymousRefusals {
+    pub(super) async fn closures(&self, reach: Reach) -> RefusalCutoff {
         let (names, common) = ([CLOSED, LISTED].map(str::to_owned), self.in_any_spelling());
         let common_names = [REFUSAL.to_owned(), self.refusal_name()];
         let (mut own, mut found) = tokio::join!(
@@ -154,9 +154,9 @@ impl Repository {
             .filter(|it| it.text != REOPENED)
             .collect();
         let Some(last) = &latest(&notes, id_of) else {
-            return AnonymousRefusals::default();
+            return RefusalCutoff::default();
         };
-        let mut closures = AnonymousRefusals {
+        let mut closures = RefusalCutoff {
             names: RefusalAge::of(last),
             files: RefusalAge::of(last),
             refusal: RefusalNote::read(last),
@@ -187,7 +187,7 @@ impl Repository {
     }
 
     /// Adds to `closures` a later refusal of only the file at the place.
-    pub(super) async fn for_file(&self, mut closures: AnonymousRefusals) -> AnonymousRefusals {
+    pub(super) async fn for_file(&self, mut closures: RefusalCutoff) -> RefusalCutoff {
         let found = self
             .in_any_spelling()
             .find(&self.refusal_name(), Reach::Here)
@@ -202,7 +202,7 @@ impl Repository {
     pub(super) async fn is_new_refusal(
         &self,
         commit: &str,
-        closures: AnonymousRefusals,
+        closures: RefusalCutoff,
         reach: Reach,
     ) -> bool {
         self.is_folder()
@@ -223,7 +223,7 @@ impl Repository {
     #[dfnode_base::compiled_once]
     pub(super) async fn write_closure(
         &self,
-        closures: &mut AnonymousRefusals,
+        closures: &mut RefusalCutoff,
         paths: &[String],
     ) -> bool {
         let common = self.in_any_spelling();
@@ -309,10 +309,10 @@ mod tests {
     #[test]
     fn an_answer_counts_from_its_question() {
         let stored = r#"{"id":[[1,7],[null,null]],"paths":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]}"#;
-        let closures = AnonymousRefusals {
+        let closures = RefusalCutoff {
             files: RefusalAge::of(&aged(3100)),
             refusal: serde_json::from_str(stored).unwrap(),
-            ..AnonymousRefusals::default()
+            ..RefusalCutoff::default()
         };
         for (time, expected) in [
             (r#"{"after":null,"lag_ms":49}"#, true),

@@ -7,7 +7,7 @@ use dfnode_node::notes::Reach;
 use dfnode_node::ops::SoughtTask;
 use dfnode_source::hubs::{File, HubPath};
 
-use super::anonymous_refusals::AnonymousRefusals;
+use super::anonymous_refusals::RefusalCutoff;
 use super::{FILES, NoteBody, Repository, WantedFiles};
 use crate::Selection;
 use crate::catalogue::Catalogue;
@@ -17,7 +17,7 @@ use crate::catalogue::notes::folder_listing::folders_of;
 /// How far a search goes.
 #[derive(Clone, Copy)]
 pub(super) struct SearchDepth {
-    pub(super) closure: AnonymousRefusals,
+    pub(super) closure: RefusalCutoff,
     /// Who is asked for notes.
     pub(super) reach: Reach,
     /// Whether members are asked which files they have.

@@ -18,14 +18,14 @@ use dfnode_tracker::Extent;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::anonymous_refusals::AnonymousRefusals;
+use super::anonymous_refusals::RefusalCutoff;
 use super::availability::SearchDepth;
 use super::{NoteBody, Repository, text};
 use crate::Selection;
 use crate::catalogue::Catalogue;
 use crate::catalogue::name_resolution::{self, VersionChooser, VersionClaim};
 use crate::catalogue::notes::folder_listing::{Tree, folders_of};
-use crate::catalogue::notes::version_claims::{Claims, HAS_CLAIM, KnownVersions, words};
+use crate::catalogue::notes::version_claims::{ClaimLocation, HAS_CLAIM, KnownVersions, words};
 use crate::target::key_of_place;
 
 /// The files that a caller wants.
@@ -83,19 +83,19 @@ impl Repository {
             .to_owned()
     }
 
-    pub(super) fn claims(&self) -> Claims<'_> {
+    pub(super) fn claims(&self) -> ClaimLocation<'_> {
         let mut parts: Vec<_> = folders_of(&self.place.path)
             .map(|it| self.branch_name(it.0))
             .collect();
         parts.push(self.branch_name(&self.place.path));
         parts.dedup();
-        Claims {
+        ClaimLocation {
             parts,
-            ..Claims::of(&self.topic, &self.branch_name(""))
+            ..ClaimLocation::of(&self.topic, &self.branch_name(""))
         }
     }
 
-    pub(super) async fn known(&self, closure: AnonymousRefusals, reach: Reach) -> KnownVersions {
+    pub(super) async fn known(&self, closure: RefusalCutoff, reach: Reach) -> KnownVersions {
         let claims = self.claims();
         let mut names = claims.parts.clone();
         names.push(self.earlier_name());
@@ -145,9 +145,7 @@ impl Repository {
     /// Whether any host has seen the branch at a later commit, even one whose word does not move the branch.
     #[dfnode_base::compiled_once]
     pub async fn has_moved_past(&self, commit: &str) -> bool {
-        let known = self
-            .known(AnonymousRefusals::default(), Reach::Keepers)
-            .await;
+        let known = self.known(RefusalCutoff::default(), Reach::Keepers).await;
         let claims = name_resolution::in_order(&known.counting(true));
         claims.first().is_some_and(|it| it.version != commit)
     }
@@ -345,9 +343,7 @@ impl Repository {
         let name = self.branch_name(&self.place.path);
         let mut texts = vec![plain(name, &NoteBody::Commit(commit.to_owned()))];
         if self.is_branch() {
-            let known = self
-                .known(AnonymousRefusals::default(), Reach::Keepers)
-                .await;
+            let known = self.known(RefusalCutoff::default(), Reach::Keepers).await;
             texts.extend(self.claims().for_job(&known, commit));
         }
         texts

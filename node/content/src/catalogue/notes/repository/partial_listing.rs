@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::is_hash;
 
-use super::anonymous_refusals::AnonymousRefusals;
+use super::anonymous_refusals::RefusalCutoff;
 use super::{NoteBody, Repository, text};
 use crate::catalogue::notes::folder_listing::{Item, Tree};
 
@@ -38,7 +38,7 @@ impl Repository {
     pub(super) async fn any_listing(
         &self,
         commit: &str,
-        closure: AnonymousRefusals,
+        closure: RefusalCutoff,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let listing = self.listing(commit, closure, reach).await;
@@ -57,7 +57,7 @@ impl Repository {
     async fn described(
         &self,
         commit: &str,
-        closure: AnonymousRefusals,
+        closure: RefusalCutoff,
         reach: Reach,
     ) -> Option<(Arc<Tree>, &str)> {
         let found = self.tree(PATHS, commit, closure, reach).await;

@@ -9,7 +9,7 @@ use dfnode_source::hubs::{Grant, HubPath};
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::anonymous_refusals::AnonymousRefusals;
+use super::anonymous_refusals::RefusalCutoff;
 use super::availability::SearchDepth;
 use super::{NoteBody, Repository, text};
 use crate::catalogue::notes::folder_listing::Tree;
@@ -44,7 +44,7 @@ impl Repository {
             .is_not_within(RENEWAL)
     }
 
-    async fn is_noted(&self, commit: &str, closures: AnonymousRefusals) -> bool {
+    async fn is_noted(&self, commit: &str, closures: RefusalCutoff) -> bool {
         let found = self.file_at(commit, closures, Reach::Keepers).await;
         matches!(found, Some((Some(_), _)))
     }
@@ -82,7 +82,7 @@ impl Repository {
 
     /// When the hub was asked, if it gives the file at the place in `commit` to anybody. It is not asked if the notes
     /// say so already, except for one file a minute.
-    async fn find_public(&self, commit: &str, closures: AnonymousRefusals) -> Option<Instant> {
+    async fn find_public(&self, commit: &str, closures: RefusalCutoff) -> Option<Instant> {
         let (notes, key) = (&self.notes, self.revision_key(commit));
         let file = self.place.at(commit, &self.place.path);
         let _turn = notes.turns.enter(key).await;

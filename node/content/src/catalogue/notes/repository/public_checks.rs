@@ -13,7 +13,7 @@ use dfnode_node::notes::{Note, Reach};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::anonymous_refusals::{AnonymousRefusals, AnswerTime, LISTED, MIN_REFUSAL_AGE};
+use super::anonymous_refusals::{AskedAt, LISTED, MIN_REFUSAL_AGE, RefusalCutoff};
 use super::file_set::Positions;
 use super::job_listing::{JobListing, NotedListing};
 use super::public_files::PublicFiles;
@@ -35,7 +35,7 @@ const RETRY: Duration = Duration::from_hours(1);
 /// The text of a check.
 #[derive(Serialize, Deserialize)]
 struct PublicCheckNote {
-    time: AnswerTime,
+    time: AskedAt,
     /// The positions of the public files in the listing.
     public: Positions,
     #[serde(skip)]
@@ -54,7 +54,7 @@ impl PublicCheckNote {
     }
 }
 
-enum State {
+enum CheckFreshness {
     Unchecked,
     Current(PublicCheckNote),
     /// A refusal is later.
@@ -86,13 +86,15 @@ impl Repository {
     async fn state(
         &self,
         noted: &NotedListing,
-        closures: AnonymousRefusals,
+        closures: RefusalCutoff,
         reach: Reach,
-    ) -> State {
+    ) -> CheckFreshness {
         let name = check_name(&noted.id);
         let here = self.topic.find(&name, Reach::Here).await.youngest;
         let state = self.read_check(here.as_ref(), closures).await;
-        if reach == Reach::Here && (matches!(state, State::Current(_)) || !closures.asks_keepers) {
+        if reach == Reach::Here
+            && (matches!(state, CheckFreshness::Current(_)) || !closures.asks_keepers)
+        {
             return state;
         }
         let reach = if reach == Reach::Here {
@@ -116,9 +118,9 @@ impl Repository {
         self.read_check(found.as_ref(), closures).await
     }
 
-    async fn read_check(&self, note: Option<&Note>, closures: AnonymousRefusals) -> State {
+    async fn read_check(&self, note: Option<&Note>, closures: RefusalCutoff) -> CheckFreshness {
         let Some(note) = note else {
-            return State::Unchecked;
+            return CheckFreshness::Unchecked;
         };
         let json = self.topic.whole(note, MAX_CHECK_BYTES).await;
         let check = json.and_then(|it| serde_json::from_str::<PublicCheckNote>(&it).ok());
@@ -126,9 +128,9 @@ impl Repository {
             age: note.age,
             ..it
         }) {
-            Some(check) if closures.precede(note, check.time) => State::Current(check),
-            Some(check) => State::Outdated(check),
-            None => State::Unchecked,
+            Some(check) if closures.precede(note, check.time) => CheckFreshness::Current(check),
+            Some(check) => CheckFreshness::Outdated(check),
+            None => CheckFreshness::Unchecked,
         }
     }
 
@@ -137,13 +139,13 @@ impl Repository {
         &self,
         noted: &NotedListing,
         at: usize,
-        closures: AnonymousRefusals,
+        closures: RefusalCutoff,
         reach: Reach,
     ) -> bool {
         match self.state(noted, closures, reach).await {
-            State::Unchecked => closures.files.spares(&noted.note),
-            State::Current(check) => check.public.has(at),
-            State::Outdated(_) => false,
+            CheckFreshness::Unchecked => closures.files.spares(&noted.note),
+            CheckFreshness::Current(check) => check.public.has(at),
+            CheckFreshness::Outdated(_) => false,
         }
     }
 
@@ -212,7 +214,7 @@ impl Repository {
     async fn needs_check(&self, noted: &NotedListing, given: Option<usize>) -> bool {
         let closures = self.closures(Reach::Keepers).await;
         match (self.state(noted, closures, Reach::Keepers).await, given) {
-            (State::Unchecked, _) => true,
+            (CheckFreshness::Unchecked, _) => true,
             (_, Some(at)) => {
                 let of_file = self.for_file(closures).await;
                 let is_withheld = !self.is_public_at(noted, at, of_file, Reach::Here).await;
@@ -221,8 +223,8 @@ impl Repository {
                 }
                 is_withheld
             }
-            (State::Current(check), None) => check.is_due(&noted.listing),
-            (State::Outdated(check), None) => {
+            (CheckFreshness::Current(check), None) => check.is_due(&noted.listing),
+            (CheckFreshness::Outdated(check), None) => {
                 !check.public.is_empty() || check.is_due(&noted.listing)
             }
         }

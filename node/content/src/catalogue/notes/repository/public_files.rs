@@ -11,7 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::Repository;
-use super::anonymous_refusals::{AnonymousRefusals, MIN_REFUSAL_AGE};
+use super::anonymous_refusals::{MIN_REFUSAL_AGE, RefusalCutoff};
 use super::job_listing::JobListing;
 use crate::catalogue::notes::state::PARALLEL_QUESTIONS;
 
@@ -33,7 +33,7 @@ pub(crate) struct PublicFiles {
     /// When the last earlier refusal is [old enough](MIN_REFUSAL_AGE). This equals `began` if there is no such young one.
     calm_at: Instant,
     /// The last refusal that these answers take into account.
-    pub(super) closures: AnonymousRefusals,
+    pub(super) closures: RefusalCutoff,
     /// How many files it has asked for.
     pub(super) questions: usize,
     /// Why it is incomplete, if it is.

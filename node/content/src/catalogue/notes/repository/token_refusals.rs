@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_api::access::kept_access::Token;
-use dfnode_http::{LoginAttempt, RefusalListener, ResponseClass, classify};
+use dfnode_http::{ObservedRequest, RefusalObserver, ResponseClass, classify};
 use dfnode_node::get::Fetch;
 use dfnode_node::internal_api::JobNote;
 use dfnode_node::notes::Reach;
@@ -52,7 +52,7 @@ struct KeptRepository {
 
 /// What a response says about the token of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TokenStatus {
+enum RefusalKind {
     Refusal,
     /// A hub denies to strangers that a private repository exists, and only Hugging Face says what it has not found.
     Absence {
@@ -60,7 +60,7 @@ enum TokenStatus {
     },
 }
 
-impl TokenStatus {
+impl RefusalKind {
     fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
         let code = headers.get("x-error-code").and_then(|it| it.to_str().ok());
         match (classify(status, headers), code) {
@@ -126,7 +126,7 @@ impl Repository {
 }
 
 /// The caller of `attempt`, with a request for `place`.
-fn caller_of(attempt: &LoginAttempt, place: &HubPath) -> Option<Fetch> {
+fn caller_of(attempt: &ObservedRequest, place: &HubPath) -> Option<Fetch> {
     let mut caller = Fetch::new(place.url().ok()?).with_allowlist(attempt.allowlist.clone());
     let login = attempt.login.as_ref()?.to_str().ok()?.to_owned();
     caller.headers = vec![(AUTHORIZATION.to_string(), login)];
@@ -137,8 +137,8 @@ fn caller_of(attempt: &LoginAttempt, place: &HubPath) -> Option<Fetch> {
 /// Returns what `sign` requires for each repository that the `attempt` may mean.
 async fn consequences(
     notes: &Arc<Notes>,
-    attempt: &LoginAttempt,
-    sign: TokenStatus,
+    attempt: &ObservedRequest,
+    sign: RefusalKind,
     may_ask: bool,
 ) -> Vec<BoxFuture<'static, ()>> {
     let Ok(url) = attempt.uri.to_string().parse() else {
@@ -158,10 +158,10 @@ async fn consequences(
         }
         let caller = caller_of(attempt, &repository.place)?;
         let token = Token::of(&caller)?;
-        if names_one && sign == TokenStatus::Refusal {
+        if names_one && sign == RefusalKind::Refusal {
             return Some(async move { repository.write_refusal(&token).await }.boxed());
         }
-        let is_outage = sign == TokenStatus::Absence { is_plain: true }
+        let is_outage = sign == RefusalKind::Absence { is_plain: true }
             && repository.place.hub == Hub::HuggingFace;
         let path = ending_in_file(&url);
         (may_ask && !is_outage)
@@ -173,7 +173,7 @@ async fn consequences(
 /// Returns what the denial of an `attempt` without a login requires.
 fn public_consequence(
     notes: &Arc<Notes>,
-    attempt: &LoginAttempt,
+    attempt: &ObservedRequest,
 ) -> Option<BoxFuture<'static, ()>> {
     let place = HubPath::of_web_url(&attempt.uri.to_string().parse().ok()?)?;
     let roots = attempt.roots.as_ref().map(|it| &*it.0);
@@ -193,15 +193,15 @@ fn in_turns(all: Vec<BoxFuture<'static, ()>>) -> BoxFuture<'static, ()> {
     )
 }
 
-impl RefusalListener for Notes {
+impl RefusalObserver for Notes {
     fn hear(
         self: Arc<Self>,
-        attempt: LoginAttempt,
+        attempt: ObservedRequest,
         status: StatusCode,
         headers: &HeaderMap,
     ) -> BoxFuture<'static, ()> {
         let (sign, may_ask) = (
-            TokenStatus::of(status, headers),
+            RefusalKind::of(status, headers),
             IS_ASKING.try_with(|()| ()).is_err(),
         );
         let is_noted = NOTES_DENIALS.try_with(|()| ()).is_ok();
@@ -209,7 +209,7 @@ impl RefusalListener for Notes {
             let Some(sign) = sign else { return };
             let all = match attempt.login {
                 Some(_) => consequences(&self, &attempt, sign, may_ask).await,
-                None if sign == TokenStatus::Refusal && !is_noted => {
+                None if sign == RefusalKind::Refusal && !is_noted => {
                     Vec::from_iter(public_consequence(&self, &attempt))
                 }
                 None => return,

@@ -24,13 +24,13 @@ use super::token::{GrantedFiles, LatestTokenNotes};
 use crate::catalogue::notes::note_topic::key_of;
 use crate::catalogue::notes::repository::job_listing::JobListing;
 use crate::catalogue::notes::repository::{Repository, lag_ms, text};
-use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, TokenProgress};
+use crate::catalogue::notes::state::{PARALLEL_QUESTIONS, TokenGrantProgress};
 
 /// A host notes a grant again after this part of the pin's time, and at least once a minute.
 const RENEWALS: u32 = 10;
 
 /// A new pin that keeps access, while its files are read.
-pub(crate) struct KeptPin {
+pub(crate) struct PendingAccessPin {
     pub(crate) seconds: u64,
     /// When the job began.
     pub(crate) began: Instant,
@@ -39,7 +39,7 @@ pub(crate) struct KeptPin {
     pub(crate) listing: JobListing,
 }
 
-impl KeptPin {
+impl PendingAccessPin {
     fn described(&self) -> JobListing {
         self.listing.clone().described(self.sample.1.clone())
     }
@@ -241,13 +241,13 @@ impl Repository {
         let pin = reader.pin;
         let (all, listing) = (self.notes.tallies.lock(), &pin.files.listing);
         let key = key_of((self.hashes_of(reader.token), &pin.files.id));
-        let is_usable = |it: &Arc<Mutex<TokenProgress>>| {
+        let is_usable = |it: &Arc<Mutex<TokenGrantProgress>>| {
             let since = it.lock().since;
             !reader.known.has_refusal_since(since) && since.elapsed().as_secs() < pin.term.seconds
         };
         let tally = all.get(&key).filter(is_usable).unwrap_or_else(|| {
             let lacking = listing.held().collect();
-            Arc::new(Mutex::new(TokenProgress {
+            Arc::new(Mutex::new(TokenGrantProgress {
                 since: asked,
                 since_unix_ms: unix_millis().saturating_sub(lag_ms(asked)),
                 lacking,
@@ -306,7 +306,7 @@ impl Repository {
     }
 
     /// The claim and the listing of a new `pin`.
-    pub(crate) async fn for_keeping_job(&self, pin: &KeptPin) -> Option<Vec<JobNote>> {
+    pub(crate) async fn for_keeping_job(&self, pin: &PendingAccessPin) -> Option<Vec<JobNote>> {
         // Its claim must outrank those of all other pins.
         let mut times = vec![pin.seconds];
         times.extend(self.terms().await.iter().map(|it| it.seconds));
@@ -316,7 +316,11 @@ impl Repository {
     }
 
     /// The term of a `pin` that has been read to its end. This also notes the grants of its `author`.
-    pub(crate) async fn term_for_job(&self, author: &Fetch, pin: &KeptPin) -> Option<Vec<JobNote>> {
+    pub(crate) async fn term_for_job(
+        &self,
+        author: &Fetch,
+        pin: &PendingAccessPin,
+    ) -> Option<Vec<JobNote>> {
         let (token, sample, listing) = (Token::of(author)?, &pin.sample.0, pin.described());
         let (earlier, request) = (self.terms().await, token.alone_in(author));
         let series = earlier.first().map_or_else(seed, |it| it.series);

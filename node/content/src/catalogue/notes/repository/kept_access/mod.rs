@@ -13,4 +13,4 @@ mod outage_check;
 mod pin_terms;
 mod token;
 
-pub(crate) use self::granting::KeptPin;
+pub(crate) use self::granting::PendingAccessPin;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dfnode_api::access::kept_access::{Token, TokenStatus};
-use dfnode_http::OutageReason;
+use dfnode_http::StopWaitingReason;
 use dfnode_node::get::Fetch;
 use dfnode_node::notes::Reach;
 use dfnode_source::hubs::{HubPath, is_hash};
@@ -17,10 +17,10 @@ use crate::catalogue::notes::repository::token_refusals::IS_ASKING;
 use crate::catalogue::notes::repository::{Repository, WantedFiles};
 use crate::catalogue::notes::state::Notes;
 
-const fn standing_after(outage_reason: OutageReason) -> TokenStatus {
+const fn standing_after(outage_reason: StopWaitingReason) -> TokenStatus {
     match outage_reason {
-        OutageReason::Down => TokenStatus::Down,
-        OutageReason::Late => TokenStatus::Undecided,
+        StopWaitingReason::Down => TokenStatus::Down,
+        StopWaitingReason::Late => TokenStatus::Undecided,
     }
 }
 
@@ -140,7 +140,11 @@ impl Repository {
     ///
     /// Unless the hub has had a `outage_reason`, the node asks it once more, because a caller can make its own request fail.
     #[dfnode_base::compiled_once]
-    pub async fn for_caller(&self, caller: &Fetch, outage_reason: Option<OutageReason>) -> Self {
+    pub async fn for_caller(
+        &self,
+        caller: &Fetch,
+        outage_reason: Option<StopWaitingReason>,
+    ) -> Self {
         let Some((token, mut pins)) = self.pins_for(caller).await else {
             return self.clone();
         };

@@ -285,11 +285,11 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalogue::notes::refusal_id::RefusalIds;
+    use crate::catalogue::notes::refusal_id::RefusalIdGenerator;
 
     #[test]
     fn a_grant_cannot_overtake_a_refusal() {
-        let refusal_id = Some(RefusalIds::new().after(None));
+        let refusal_id = Some(RefusalIdGenerator::new().after(None));
         for (after, age, expected) in [(None, 59, false), (None, 50, true), (refusal_id, 61, true)]
         {
             let grant = GrantNote {
