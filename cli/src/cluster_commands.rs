@@ -14,7 +14,7 @@ mod share;
 
 use anyhow::anyhow;
 use dfnode_cluster::commands::blocks::{AddBlock, BlockChange, ListBlocks, RemoveBlock};
-use dfnode_cluster::commands::member_commands::{ListHosts, ReadAudit};
+use dfnode_cluster::commands::members_and_daemon::{ListHosts, ReadAudit};
 use dfnode_cluster::jobs::CancelJob;
 use dfnode_content::Target;
 use dfnode_content::image::{LoginSearchResult, RegistryLogin};
@@ -164,7 +164,7 @@ fn name_of_rule(rule: &str) -> String {
     {
         return image.to_string();
     }
-    dfnode_source::image_names::shown(rule)
+    dfnode_source::shared_image_names::shown(rule)
 }
 
 async fn hosts(steer: &DaemonClient) -> Result<Exit, ExitError> {

@@ -32,7 +32,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
-use dfnode_daemon::{config, exit, log, signals, text_file, worker_threads};
+use dfnode_daemon::{config, exit, log, node_runtime, signals, text_file};
 use tokio::runtime::Builder;
 
 use args::{
@@ -94,7 +94,7 @@ fn dispatch(cli: Cli, matches: &ArgMatches) -> Result<Exit, ExitError> {
                 tracing::warn!("{warning}");
             }
             let daemon = dfnode_daemon::run(settings, env!("DFNODE_BUILT_COMMIT"));
-            run_on(worker_threads::of_node()?, daemon)
+            run_on(node_runtime::of_node()?, daemon)
         }
         Command::Get(args) => {
             print::warnings(args::warnings::of_get(&args));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dfnode_base::ambient::unix_millis;
 use dfnode_cluster::commands::WithKey;
 use dfnode_cluster::commands::view::ListProblems;
-use dfnode_cluster::problems::{of_warning, platform};
+use dfnode_cluster::warning_findings::{of_warning, platform};
 use dfnode_node::Warning;
 use dfnode_node::control::Client;
 use dfnode_node::get::{Role, Status};

@@ -1,7 +1,7 @@
 //! `dfnode setup`: configures a container engine to pull through this host's node.
 
+mod mirror_watchdog;
 mod pull_test;
-mod watch;
 
 use std::net::SocketAddr;
 use std::path::{Component, Path, PathBuf};
@@ -41,7 +41,7 @@ pub(crate) fn command(args: &SetupArgs) -> Result<Exit, ExitError> {
         ..survey(&args.root, proxy, &data)
     };
     if args.watch {
-        return watch::run(args, &survey, || make_changes(args, &survey, &data));
+        return mirror_watchdog::run(args, &survey, || make_changes(args, &survey, &data));
     }
     if args.write {
         answer?;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use dfnode_content::helper_program::SchemeProgram;
 use dfnode_content::image::ImageName;
+use dfnode_content::source_helper::SchemeProgram;
 use dfnode_content::{Selection, Target};
 use dfnode_daemon::settings::{ValueError, wrong};
 use dfnode_node::source::check_scheme;

@@ -1,6 +1,6 @@
 //! Protocol violations and publishing errors.
 
-use crate::event::MAX_BODY_BYTES;
+use crate::published_event::MAX_BODY_BYTES;
 
 /// A peer violated the protocol. Our state is still consistent, and any valid parts of the message were applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

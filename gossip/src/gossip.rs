@@ -20,16 +20,16 @@ use crate::{
     Subject, Violation,
 };
 
-mod clock;
-mod events;
+mod event_dissemination;
 mod footprint;
+mod hybrid_clock;
 mod member_metadata;
 mod membership;
 mod sync;
 mod sync_schedule;
 
-use clock::HybridClock;
 pub use footprint::Footprint;
+use hybrid_clock::HybridClock;
 use sync_schedule::SyncSchedule;
 
 /// Capacity that the output queue keeps when it is empty.

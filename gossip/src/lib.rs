@@ -11,7 +11,6 @@
 mod broadcast;
 mod config;
 mod error;
-mod event;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod gossip;
@@ -21,6 +20,7 @@ mod now;
 mod outbox;
 mod output;
 mod peer_id;
+mod published_event;
 mod roster;
 mod slots;
 mod swim;
@@ -29,13 +29,13 @@ mod wire;
 pub use broadcast::MAX_BACKLOG;
 pub use config::Config;
 pub use error::{PublishError, Violation};
-pub use event::{Event, EventKind, MAX_BODY_BYTES, Subject};
 pub use gossip::{Footprint, Gossip};
 pub use labels::{InvalidZone, Labels, MAX_ZONE_BYTES, Zone};
 pub use member::{MAX_ADDRS, Member, Rival};
 pub use now::Now;
 pub use output::{Output, SignRequestId};
 pub use peer_id::{ParsePeerIdError, PeerId};
+pub use published_event::{Event, EventKind, MAX_BODY_BYTES, Subject};
 pub use slots::{MAX_SLOTS, MAX_SLOTS_PER_ORIGIN, MAX_SLOTS_PER_SUBJECT};
 pub use wire::datagram_sender;
 

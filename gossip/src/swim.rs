@@ -2,7 +2,7 @@
 //!
 //! foca's timers are relative and its callbacks immediate; here they become absolute deadlines and a queue. Events do
 //! not travel in foca's packets: its custom broadcasts starve behind membership updates, have no cap, and wait behind
-//! the slowest item (see `gossip/events.rs`).
+//! the slowest item (see `gossip/event_dissemination.rs`).
 //!
 //! # Behaviour
 //!

@@ -84,7 +84,7 @@ pub mod outbound {
 
     /// DNS lookups through the system resolver.
     pub mod lookup {
-        pub use dfnode_base::lookup::{LookupError, Names, time_limit};
+        pub use dfnode_base::dns::{LookupError, Names, time_limit};
     }
 
     /// HTTP origins: scheme, host and port.
@@ -135,7 +135,7 @@ pub mod store {
 
 /// Decodes the text files that users write, on any system and with any editor.
 pub mod text {
-    pub use dfnode_base::text::{EncodingError, decode, read, read_bytes};
+    pub use dfnode_base::text_encoding::{EncodingError, decode, read, read_bytes};
 }
 
 /// The transport between nodes. One port carries QUIC links and sealed packets over UDP, and blocks over TCP.

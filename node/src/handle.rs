@@ -37,7 +37,7 @@ use crate::ops::{
 use crate::settings::Settings;
 use crate::telemetry::completion::DownloadStart;
 use crate::telemetry::journal::DownloadTicket;
-use crate::{Warning, content_proofs, packs};
+use crate::{Warning, packs, possession_proofs};
 
 /// A handle to a running node. It is cheap to clone, and dropping it does not stop the node.
 #[derive(Debug, Clone)]
@@ -72,7 +72,7 @@ impl Handle {
         let (sender, download) = Download::channel();
         let ticket = self.ops.news.journal.begin(caller, &request, &download);
         let begun = DownloadStart::new(&self.ops, caller, &request, ticket);
-        let proofs = content_proofs::ProofRecorder::new(&self.ops, &self.store, &request);
+        let proofs = possession_proofs::ProofRecorder::new(&self.ops, &self.store, &request);
         download.on_end(move |ending| {
             proofs.finish(&ending);
             begun.finish(&ending);
@@ -176,7 +176,12 @@ impl Handle {
             }
         }
         if request.source == SourcePolicy::Never {
-            Box::pin(content_proofs::recall(&self.ops, &self.store, &mut request)).await;
+            Box::pin(possession_proofs::recall(
+                &self.ops,
+                &self.store,
+                &mut request,
+            ))
+            .await;
         }
         let job = DownloadJob {
             caller,

@@ -3,7 +3,7 @@
 //! This module is internal to dfnode and has no stable interface.
 
 mod mesh;
-mod relayed_responses;
+mod proxy_bypass_reports;
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use dfnode_api::get::{Fetch, GetError, RemoveError, TaskName, TaskView};
 use dfnode_api::names::Confidential;
 use dfnode_api::policy::{Blocked, Policy};
 use dfnode_api::sources::SourceSettings;
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_gossip::PeerId;
 pub use dfnode_http::{Incident, Incidents, Occurrences};
 use dfnode_source::share::Key;
@@ -35,7 +35,7 @@ pub use crate::ops::RemoveCopies;
 pub use crate::ops::shares::Offered;
 use crate::ops::{self, ClusterRemoval, OpError, Operation, Principal, Removed};
 pub use crate::packs::{IfFull, PackBlockingRemoval, UnpackError, UrlPredicate};
-pub use crate::replica::{ReplicaName, ReplicaRequest, unconfirmed_for_job};
+pub use crate::replica_request::{ReplicaName, ReplicaRequest, unconfirmed_for_job};
 pub use crate::sparse::AskedRange;
 pub use crate::telemetry::journal::{
     BatchRecord, JobBatch, Journal, Record, Request as RecordedRequest, STALLED_AFTER, Snapshot,
@@ -339,7 +339,7 @@ impl<'a> Hooks<'a> {
     #[dfnode_base::compiled_once]
     pub async fn proofs(&self, task: TaskId, with_supplier: bool) -> Vec<JobNote> {
         let stored = self.store().and_then(|store| store.summary(task));
-        match stored.and_then(|stored| crate::content_proofs::of(&stored, with_supplier)) {
+        match stored.and_then(|stored| crate::possession_proofs::of(&stored, with_supplier)) {
             Some((topic, notes)) => self.for_job(&topic, notes).await,
             None => Vec::new(),
         }

@@ -5,7 +5,6 @@ mod bypassed_versions;
 mod callbacks;
 pub mod checkup;
 pub mod config;
-mod content_proofs;
 pub mod control;
 mod driver;
 mod exports;
@@ -13,7 +12,7 @@ mod faults;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod handle;
-mod host_local;
+mod host_local_urls;
 #[doc(hidden)]
 pub mod internal_api;
 pub mod json;
@@ -21,8 +20,9 @@ mod node;
 mod offered_files;
 pub mod ops;
 mod packs;
-mod removal_events;
-mod replica;
+mod possession_proofs;
+mod removal_history;
+mod replica_request;
 mod settings;
 mod sparse;
 mod startup;

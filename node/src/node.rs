@@ -31,7 +31,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::answers::Answers;
-use crate::callbacks::notifications::LoopSharedState;
+use crate::callbacks::loop_shared_state::LoopSharedState;
 use crate::checkup::Checker;
 use crate::config::{CACHE_FOLDER, Config, FOLDER_MODE};
 use crate::driver::{
@@ -40,10 +40,10 @@ use crate::driver::{
 };
 use crate::faults::Faults;
 use crate::handle::Handle;
-use crate::host_local::HostLocalClassifier;
+use crate::host_local_urls::HostLocalClassifier;
 use crate::ops::{self, HandlerContext};
 use crate::packs::{self, Packs};
-use crate::removal_events::RemovalHistory;
+use crate::removal_history::RemovalHistory;
 use crate::settings::Settings;
 use crate::startup::error::StartError;
 use crate::startup::full_disk;

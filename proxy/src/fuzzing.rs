@@ -10,7 +10,7 @@ use dfnode_content::upstream::credential::{
     CredentialFingerprint, for_source, is_plain, may_identify,
 };
 use dfnode_content::upstream::known_hosts::{HostClassifier, IsRegistry};
-use dfnode_content::upstream::tokens::{TokenRequests, is_same_domain, realm_of};
+use dfnode_content::upstream::token_requests::{TokenRequests, is_same_domain, realm_of};
 use dfnode_content::upstream::{body, strip, url_of};
 use dfnode_http::Body;
 use dfnode_node::outbound::{HostPattern, basic};
@@ -31,10 +31,10 @@ use tokio::time::timeout;
 use url::Url;
 
 use crate::accept::routing::is_for;
-use crate::accept::{mirror, server};
+use crate::accept::{http_server, mirror};
 use crate::bypass::check_for_content;
 use crate::config::{Rule, Timeouts};
-use crate::intercept::probe::is_registry;
+use crate::intercept::registry_probe::is_registry;
 use crate::origin::{Authority, Origin, Scheme};
 use crate::serve::range::RequestedRange;
 use crate::serve::relay;
@@ -312,7 +312,7 @@ fn requests(bytes: &[u8]) -> Vec<Request<Body>> {
         let (mut client, server) = tokio::io::duplex(1 << 20);
         client.write_all(bytes).await.expect("there is room");
         client.shutdown().await.expect("it is open");
-        let serving = server::builder(Timeouts::default());
+        let serving = http_server::builder(Timeouts::default());
         let serving = serving.serve_connection_with_upgrades(TokioIo::new(server), service);
         // Connection errors are expected for bad input.
         let ended = timeout(TIMEOUT, serving).await;

@@ -27,7 +27,7 @@ pub mod fuzzing;
 mod hub;
 mod incidents;
 mod intercept;
-mod ops;
+mod operation_table;
 mod proxy;
 mod pull_reports;
 mod pull_stats;
@@ -49,7 +49,7 @@ pub use proxy::{Proxy, StartError};
 pub use pull_reports::{HostPulls, ShowPulls, SurveyPulls, answer_without_proxy};
 pub use pull_stats::PullRecord;
 pub use serve::test_image::{TEST_REGISTRY, test_image_name};
-pub use tools::view::{ShowTools, StoreView, ToolsView};
+pub use tools::client_settings::{ShowTools, StoreView, ToolsView};
 pub use tools::{HUB_PATH, HubUrl, MODELSCOPE_PATH, ParseServerError, StoreUrl, Tools};
 pub use user_accounting::{Passed, ShowUsage, Usage};
 

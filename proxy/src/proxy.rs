@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use crate::accept::dispatch;
+use crate::accept::request_dispatch;
 use crate::config::Config;
 use crate::context::{CurrentContext, ProxyContext};
 use crate::drain::Drain;
@@ -106,7 +106,7 @@ fn offer_views(shared: &Arc<ProxyContext>) {
     shared.node.show_metrics(move || stats.rows());
     pull_reports::answer_for(shared);
     user_accounting::answer_for(&shared.node, Arc::clone(&shared.accounts));
-    tools::view::answer_for(shared);
+    tools::client_settings::answer_for(shared);
     let node = Arc::downgrade(shared);
     shared.node.offer(move |_, _: ListImageParts| {
         let notes = node.upgrade().map(|shared| shared.node.own_notes());
@@ -348,7 +348,7 @@ async fn accept(shared: Arc<ProxyContext>, listener: TcpListener) {
                 keep_alive(&stream);
                 let own = Arc::clone(&shared);
                 shared.spawn(async move {
-                    dispatch::serve_connection(&own, stream).await;
+                    request_dispatch::serve_connection(&own, stream).await;
                     drop(permit);
                 });
             }

@@ -29,33 +29,33 @@ mod bandwidth_sharing;
 mod case;
 mod catalogue;
 mod cluster_overview;
+mod cluster_record;
 mod day;
 mod event_queue;
+mod flash_crowd;
 mod node;
 mod overload;
 #[cfg(feature = "plots")]
 mod plot;
 mod preheat;
-mod record;
 mod report;
 mod rollout;
 mod scenario;
 mod signature_cache;
-mod world;
 
 pub use case::{Case, check_invariants};
 pub use catalogue::{catalogue, crowd, usual};
 pub use cluster_overview::{OverviewReport, run_view};
+pub use cluster_record::{PropagationReport, run_record};
 pub use day::{DayParams, DayProgress, DayReport, GossipCostReport, Snapshot, run_busy, run_day};
+pub use flash_crowd::{Progress, run, run_with_progress};
 pub use overload::{CheckedFigure, Overload};
 #[cfg(feature = "plots")]
 pub use plot::{PlotError, plot_crowd, plot_growth};
 pub use preheat::{PreheatReport, PullDuringPreheat, run_preheat};
-pub use record::{PropagationReport, run_record};
 pub use report::{CrowdRun, Outcome, Report, Sample, Traffic};
 pub use rollout::{
     AbortReason, RolloutParams, RolloutReport, Slowdown, StopKind, Tally, Workload, ZoneLayout,
     run_rollout,
 };
 pub use scenario::{Fault, FaultTrigger, Membership, Scenario, SourceKind, Zones};
-pub use world::{Progress, run, run_with_progress};

@@ -13,16 +13,16 @@ use clap::{Parser, Subcommand};
 use mimalloc::MiMalloc;
 
 use crate::command::churn_cost::JoinArgs;
+use crate::command::cluster_overview::OverviewArgs;
+use crate::command::cluster_record::ClusterRecordArgs;
 use crate::command::day::DayArgs;
-use crate::command::events::GossipCostArgs;
 use crate::command::flash_crowd::FlashCrowdArgs;
+use crate::command::gossip_cost::GossipCostArgs;
 use crate::command::growth::GrowthArgs;
 use crate::command::overload::OverloadArgs;
 use crate::command::preheat::PreheatArgs;
-use crate::command::record::ClusterRecordArgs;
 use crate::command::rollout::RolloutArgs;
 use crate::command::sweep::{RunCaseArgs, SweepArgs};
-use crate::command::view::OverviewArgs;
 
 /// Counts allocations for the leak check of `day`.
 #[global_allocator]

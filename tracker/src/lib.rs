@@ -59,7 +59,7 @@ pub use output::{BlameReason, Output, ReadPlan, TaskEvent, TaskFailure, Verdict}
 pub use peers::membership::best_coordinators;
 pub use protocol::block_set_encoding::Holds;
 pub use protocol::confirmation::Confirmation;
-pub use protocol::event_bodies::Progress;
+pub use protocol::gossip_events::Progress;
 pub use protocol::message::{
     AskDigests, Batches, Border, Cancel, CoordinatorProbe, CoordinatorState, Decline,
     DeclineReason, Extent, Have, Hello, Inventory, Lease, LeaseEnd, LeaseReport, MAX_BATCH_DIGESTS,

@@ -3,7 +3,7 @@
 //! All three are parsed into [`NodeArgs`] and merged key by key as TOML tables. A daemon puts the cluster's below them.
 
 mod certificates;
-pub(crate) mod cluster;
+pub(crate) mod cluster_wide;
 pub mod edit;
 mod file;
 mod folders;

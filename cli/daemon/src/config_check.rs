@@ -31,7 +31,7 @@ pub fn faults(settings: &Settings) -> Vec<ExitError> {
 /// # Errors
 /// With a message for the user.
 pub fn cluster_setting(key: &str, value: &str) -> Result<Option<String>, String> {
-    crate::config::cluster::check(key, value)
+    crate::config::cluster_wide::check(key, value)
 }
 
 /// Like [`faults`], but does not read the cluster key, which may come from a pipe.

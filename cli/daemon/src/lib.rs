@@ -20,7 +20,8 @@ pub mod kubernetes;
 pub mod log;
 pub mod node_config;
 mod node_labels;
-mod process;
+pub mod node_runtime;
+mod process_ownership;
 pub mod reload;
 mod run;
 mod services;
@@ -29,6 +30,5 @@ pub mod signals;
 mod systemd;
 pub mod text_file;
 mod traces;
-pub mod worker_threads;
 
 pub use run::{Daemon, run};

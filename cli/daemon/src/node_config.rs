@@ -28,8 +28,8 @@ use crate::config::{
 };
 use crate::exit::{Exit, ExitError};
 use crate::key::Membership;
+use crate::node_runtime;
 use crate::settings::{DurationValue, ListenAddrOrOff, NodeArgs};
-use crate::worker_threads;
 
 /// Creates the data folder if it is missing.
 pub fn make_folder(data: &Path) -> Result<(), ExitError> {
@@ -285,7 +285,7 @@ pub fn store_config(settings: &Settings) -> Result<StoreConfig, ExitError> {
             config.free_floor_bytes = config.free_floor_bytes.min(in_use.of(total));
         }
     }
-    config.writers = worker_threads::store_writers();
+    config.writers = node_runtime::store_writers();
     config.idle_ttl = settings.values.cache_ttl.map(|span| span.0);
     Ok(config)
 }

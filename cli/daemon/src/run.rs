@@ -29,7 +29,7 @@ use crate::node_config::{
     apply_live, is_folder_in_use, make_folder, name_owner, node_config, start_options,
 };
 use crate::node_labels::NodeLabels;
-use crate::process::ProcessOwnership;
+use crate::process_ownership::ProcessOwnership;
 use crate::reload::{self, ActiveSettings};
 use crate::services::{Services, ServicesConfig};
 use crate::settings::DRAIN_TIMEOUT;

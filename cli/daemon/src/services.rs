@@ -9,7 +9,7 @@ use dfnode_proxy::Proxy;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use crate::config::{Settings, cluster};
+use crate::config::{Settings, cluster_wide};
 use crate::exit::{Exit, ExitError};
 use crate::node_config::{proxy_config, system_name};
 use crate::settings::ListenAddrOrOff;
@@ -59,11 +59,11 @@ impl ServicesConfig {
             registries: proxy_of(&listening)?
                 .ok_or_else(|| anyhow!("the proxy has no settings"))?
                 .client(),
-            check_setting: cluster::check,
+            check_setting: cluster_wide::check,
             followed: settings.followed.clone(),
         };
         for key in &values.overridable {
-            cluster::check_key(key)
+            cluster_wide::check_key(key)
                 .map_err(|why| ExitError::usage(format!("overridable: {why}")))?;
         }
         check_card(&steering.name, &steering.labels).map_err(ExitError::usage)?;

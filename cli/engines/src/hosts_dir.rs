@@ -13,7 +13,7 @@ use crate::finding::Finding;
 use crate::host_files::{HostFiles, file_name};
 use crate::hosts_file::{HostsFile, MirrorChain, is_registry, server_name};
 use crate::plan::{AffectedPulls, Change, Plan, PlanInput};
-use crate::registry_certificates;
+use crate::registry_ca_import;
 
 /// The folders that an engine reads.
 #[derive(Default)]
@@ -121,7 +121,7 @@ impl HostsDir {
             .ok();
         if let Some(route) = &route {
             for (server, files) in &route.trust {
-                registry_certificates::share(context, plan, registry, server.as_deref(), files);
+                registry_ca_import::share(context, plan, registry, server.as_deref(), files);
             }
             if let Some(program) = generator(host, &path) {
                 let step = generated(context, plan, &file, route, program, registry, &path);

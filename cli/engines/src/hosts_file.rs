@@ -1,8 +1,8 @@
 //! One registry's `hosts.toml`, which lists its mirrors in the order in which they are tried.
 
 mod entry;
+mod mirror_chain;
 mod node_table;
-mod route;
 
 use std::path::{Path, PathBuf};
 
@@ -10,8 +10,8 @@ use toml_edit::{Array, DocumentMut, Item, TableLike, Value};
 
 use self::entry::ServerEntry;
 pub(crate) use self::entry::{is_loopback, is_plain_http, is_registry, server_name};
+pub(crate) use self::mirror_chain::{MirrorChain, UnservedReason};
 use self::node_table::{MIRROR_HEADER, NodeTable, REGISTRY_HEADER};
-pub(crate) use self::route::{MirrorChain, UnservedReason};
 use crate::config_formats::{self, entries};
 use crate::engine::HOSTS_FILE;
 use crate::finding::Finding;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{self, CONTAINERD_HOSTS_DIR, DEFAULT_HOSTS, Engine, HOSTS_FILE, MARK};
 use crate::finding::Finding;
 use crate::host_files::HostFiles;
-use crate::{hosts_file, revert};
+use crate::{hosts_file, revert_edited_file};
 
 /// Holds one folder for each journal. It is outside the data folder, because the node's user may write there.
 const JOURNALS: &str = "/etc/dfnode-setup";
@@ -115,7 +115,7 @@ impl<'a> Journal<'a> {
         match (self.host.read(path)?, self.record.files.get(path)) {
             (Some(current), Some(entry)) if current == entry.after => Ok(entry.before.clone()),
             (Some(current), Some(entry)) => {
-                revert::edited(path, entry.before.as_deref(), &entry.after, &current)
+                revert_edited_file::edited(path, entry.before.as_deref(), &entry.after, &current)
             }
             (current, _) => Ok(current),
         }

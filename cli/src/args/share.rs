@@ -6,8 +6,8 @@ use clap::Args;
 use dfnode_cluster::shares::{KEPT_VERSIONS, MAX_REPLICAS};
 use dfnode_content::image::ImageName;
 use dfnode_daemon::settings::DurationValue;
-use dfnode_source::image_names::IMAGE_REGISTRY;
 use dfnode_source::share::{Name, Target, VersionLabel};
+use dfnode_source::shared_image_names::IMAGE_REGISTRY;
 use glob::Pattern;
 
 use super::SteerArgs;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use dfnode_base::{ambient, private_file};
-use dfnode_cluster::commands::access::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
+use dfnode_cluster::commands::roles::{Adopt, GrantRole, ListRoles, Resigned, RevokeRole};
 use dfnode_cluster::{Role, SecretKey, Signer as _};
 
 use super::format::{table_or, time};

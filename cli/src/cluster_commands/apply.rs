@@ -11,7 +11,7 @@ use std::{env, fs};
 use anyhow::anyhow;
 use dfnode_base::backoff::Backoff;
 use dfnode_cluster::commands::desired_state::{Applied, Apply, StartWishedPin};
-use dfnode_cluster::commands::member_commands::ListHosts;
+use dfnode_cluster::commands::members_and_daemon::ListHosts;
 use dfnode_content::Target;
 use dfnode_daemon::config_check::cluster_setting;
 use futures::StreamExt as _;

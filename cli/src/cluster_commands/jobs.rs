@@ -2,7 +2,7 @@
 
 use dfnode_cluster::Error;
 use dfnode_cluster::commands::WithKey;
-use dfnode_cluster::commands::access::ListRoles;
+use dfnode_cluster::commands::roles::ListRoles;
 use dfnode_cluster::jobs::{CancelJob, JobView, ListJobs, ShowJob, StartJob};
 use dfnode_cluster::shares::ListShares;
 use dfnode_node::ops::{Operation, StaleResolution};

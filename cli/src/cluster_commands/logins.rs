@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::anyhow;
-use dfnode_base::locality::is_name_of_host;
+use dfnode_base::host_local_addresses::is_name_of_host;
 use dfnode_cluster::Error;
 use dfnode_cluster::jobs::NameWithCredential;
 use dfnode_content::Target;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use dfnode_base::ambient::random_bytes;
 use dfnode_base::redact;
-use dfnode_base::{private_file, text, trusted_path};
+use dfnode_base::{private_file, text_encoding, trusted_path};
 use dfnode_cluster::SecretKey;
 
 use crate::exit::ExitError;
@@ -16,7 +16,8 @@ const MAX_BYTES: u64 = 16 * 1024;
 
 /// Reads a secret of any form. White space around it does not count, because editors add some.
 pub(super) fn read(path: &Path) -> Result<SecretKey, ExitError> {
-    let bytes = trusted_path::open(path).and_then(|file| text::read_bytes(file, MAX_BYTES));
+    let bytes =
+        trusted_path::open(path).and_then(|file| text_encoding::read_bytes(file, MAX_BYTES));
     let bytes = bytes.map_err(|error| unusable(path, &error))?;
     let secret = bytes.trim_ascii();
     if secret.len() < MIN_BYTES {

@@ -11,7 +11,7 @@ use std::{env, process};
 
 use anyhow::{Context as _, anyhow};
 use dfnode_cluster::Role;
-use dfnode_cluster::commands::access::GrantRole;
+use dfnode_cluster::commands::roles::GrantRole;
 use dfnode_node::cluster_key::{KEY_VARIABLE, Token};
 use dfnode_node::control::Client;
 use dfnode_node::get::{GetEvent, GetRequest, GetSummary, Status};

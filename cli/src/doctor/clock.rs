@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use dfnode_cluster::problems::platform;
+use dfnode_cluster::warning_findings::platform;
 use dfnode_node::ambient;
 use dfnode_node::checkup::Checkup;
 use dfnode_view::problems::ProblemKind;

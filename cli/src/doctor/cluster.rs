@@ -1,6 +1,6 @@
 //! Checks the membership: who is in the cluster, and who should be.
 
-use dfnode_cluster::problems::platform;
+use dfnode_cluster::warning_findings::platform;
 use dfnode_node::checkup::{Checkup, Host, Relation};
 use dfnode_node::transport::Reach;
 use indicatif::HumanDuration;

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use dfnode_cluster::problems::{KUBELET_PERCENT, platform};
+use dfnode_cluster::warning_findings::{KUBELET_PERCENT, platform};
 use dfnode_daemon::node_config::store_config;
 use dfnode_node::checkup::Disk;
 use dfnode_node::store::{StoreConfig, disk_bytes};

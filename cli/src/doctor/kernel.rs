@@ -1,6 +1,6 @@
 //! Checks the kernel's limits against the size of the cluster.
 
-use dfnode_cluster::problems::platform;
+use dfnode_cluster::warning_findings::platform;
 use dfnode_node::checkup::{Checkup, KernelLimits, NeighbourTable};
 use indicatif::BinaryBytes;
 

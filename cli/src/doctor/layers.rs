@@ -1,6 +1,6 @@
 //! Shows whether the cluster gets the layers that containerd holds.
 
-use dfnode_cluster::problems::platform;
+use dfnode_cluster::warning_findings::platform;
 use dfnode_engines::engine::Engine;
 use dfnode_engines::inspect::EngineReport;
 use dfnode_node::limits::ByteSize;

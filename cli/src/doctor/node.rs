@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use dfnode_cluster::problems::platform;
+use dfnode_cluster::warning_findings::platform;
 use dfnode_daemon::settings::ListenAddrOrOff;
 use dfnode_engines::inspect::reachable;
 use dfnode_node::checkup::Checkup;

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write as _};
 use std::io::{self, IsTerminal as _};
 
-use dfnode_cluster::problems::with_flags_explained;
+use dfnode_cluster::warning_findings::with_flags_explained;
 use dfnode_view::problems::{Problem, ProblemKind, Severity};
 use serde::Serialize;
 

@@ -6,8 +6,8 @@
 
 pub(crate) mod embedded;
 pub(super) mod idle_connections;
+pub(super) mod multi_host_rendezvous;
 pub(super) mod output_offer;
-pub(super) mod rendezvous;
 
 use std::fs::File;
 use std::io::ErrorKind;

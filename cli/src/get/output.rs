@@ -14,7 +14,7 @@ mod hidden_temp_files;
 mod in_place_file;
 mod interrupted_draft;
 mod lock;
-mod pipe_reader;
+mod pipe_from_node;
 mod stale_drafts;
 mod stream;
 pub(super) mod symlinks;
@@ -42,7 +42,7 @@ use draft::Draft;
 use interrupted_draft::InterruptedDraft;
 use lock::MAX_UNLOCKED_BYTES;
 pub(super) use lock::{Lock, LockOutcome, Waiter};
-pub(super) use pipe_reader::PipeFromNode;
+pub(super) use pipe_from_node::PipeFromNode;
 pub(super) use stale_drafts::remove_strays;
 use stream::{Stream, StreamError};
 

@@ -1,7 +1,7 @@
 //! Runs one download to completion, switching nodes if one is lost.
 
+mod fetch_metadata_files;
 mod from_pack;
-mod metadata_files;
 mod resume;
 mod verification;
 mod write_lock;

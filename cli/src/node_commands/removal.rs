@@ -1,7 +1,7 @@
 //! The requests and the output of `dfnode rm`.
 
 use anyhow::anyhow;
-use dfnode_cluster::commands::member_commands::ListHosts;
+use dfnode_cluster::commands::members_and_daemon::ListHosts;
 use dfnode_cluster::commands::removal::{
     FOLLOWS_ANNOUNCEMENT, NO_TASK, RemoveFile, RemoveFromLocalCache,
 };

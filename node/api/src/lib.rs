@@ -3,7 +3,7 @@
 //! This crate is internal to dfnode and has no stable interface. `dfnode-node` exports what is public.
 
 pub mod access;
-mod cached_allowlist;
+mod cache_hit_allowlist;
 pub mod first_read_claims;
 pub mod get;
 pub mod names;

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::locality::is_own_address;
+use dfnode_base::host_local_addresses::is_own_address;
 use dfnode_source::hubs::{Hub, HubPath};
 use parking_lot::Mutex;
 use url::Url;

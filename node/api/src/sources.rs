@@ -4,11 +4,11 @@
 //! its content, the version that it has seen, and its URL's one spelling.
 
 mod anonymous_probe;
-mod caller_source;
 mod hub_choice;
 mod pinned_hubs;
 mod retries;
-mod routing;
+mod server_and_credential;
+mod supplied_source;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,14 +27,14 @@ use tokio::time::timeout;
 use url::Url;
 
 pub use self::anonymous_probe::{WithheldFile, files_of};
-use self::caller_source::{lacks_descriptor, supply};
 pub use self::hub_choice::HubCandidates;
 use self::hub_choice::{HubMemory, hidden_file};
 pub use self::pinned_hubs::{PinnedHubs, RepositoryId};
 pub use self::retries::{RETRY_PAUSES, with_retries};
 use self::retries::{RetryWaitMode, ask_or_recall};
-use self::routing::at_endpoint_of;
-use crate::cached_allowlist::AllowlistedHubFiles;
+use self::server_and_credential::at_endpoint_of;
+use self::supplied_source::{lacks_descriptor, supply};
+use crate::cache_hit_allowlist::AllowlistedHubFiles;
 use crate::get::{DownloadSender, Fetch, GetError, SourcePolicy};
 use crate::own_listeners::OwnListeners;
 use crate::stale_if_error::{DescribedBy, FileFilters, StaleIfError, StaleResolution};

@@ -5,26 +5,26 @@
 pub mod ambient;
 pub mod backoff;
 pub mod blocking;
-pub mod budget;
 pub mod buffers;
-pub mod descriptor;
 pub mod disk;
+pub mod dns;
 pub mod folder;
+pub mod host_local_addresses;
 pub mod limits;
-pub mod locality;
-pub mod lookup;
 pub mod memory;
+pub mod memory_budget;
 pub mod metrics;
+mod operator_warning;
 pub mod private_file;
 pub mod redact;
 pub mod service_user;
 pub mod simulated;
-pub mod text;
+pub mod text_encoding;
 pub mod trusted_path;
-mod warning;
+pub mod untrusted_fd;
 
 pub use dfnode_macros::compiled_once;
-pub use warning::{Warning, WarningKind};
+pub use operator_warning::{Warning, WarningKind};
 
 /// The registry of shared images. Names under `.invalid` never resolve, so it shadows no other.
 pub const IMAGE_REGISTRY: &str = "dfnode.invalid";

@@ -1,6 +1,6 @@
 //! Byte counts and rate limiting.
 
-mod meter;
+mod per_transfer;
 mod sizes;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use dfnode_gossip::Now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-pub use self::meter::TransferLimiter;
+pub use self::per_transfer::TransferLimiter;
 pub use self::sizes::{ByteRate, ByteSize, ParseBytesError};
 
 /// The minimum burst, so that one socket read is not split into many short waits.

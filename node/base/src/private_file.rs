@@ -12,21 +12,22 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::{ambient, simulated, text, trusted_path};
+use crate::{ambient, simulated, text_encoding, trusted_path};
 
 /// Writes the content of a file.
 pub type Content<'a> = &'a dyn Fn(&mut dyn Write) -> io::Result<()>;
 
 /// Reads a file. More than `limit` bytes is an error, because dfnode cannot have written such a file.
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
-    String::from_utf8(text::read_bytes(File::open(path)?, limit)?).map_err(text::invalid)
+    String::from_utf8(text_encoding::read_bytes(File::open(path)?, limit)?)
+        .map_err(text_encoding::invalid)
 }
 
 /// Reads a key from a trusted path. Also returns the permission bits for group and others.
 pub fn read_key(path: &Path, limit: u64) -> io::Result<(String, u32)> {
     let file = trusted_path::open(path)?;
     let others_may = file.metadata()?.permissions().mode() & 0o077;
-    Ok((text::read(file, limit)?, others_may))
+    Ok((text_encoding::read(file, limit)?, others_may))
 }
 
 /// Opens or creates a file for reading and writing, checks that its path is trusted, and sets mode 0600.

@@ -1,10 +1,10 @@
 //! Serves the nodes of other clusters that name this one as their parent.
 //!
 //! [`dfnode_source::parent`] is the other side, and defines the protocol. A child gets what is [exported](export), and
-//! what this node can read [without a login](anonymous).
+//! what this node can read [without a login](public_sources).
 
-mod anonymous;
 mod export;
+mod public_sources;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 use url::{Url, form_urlencoded};
 
-use self::anonymous::SourceClientCache;
+use self::public_sources::SourceClientCache;
 use crate::command_author::Actor;
 use crate::entries::job::bytes_of;
 use crate::error::Error;

@@ -11,7 +11,7 @@ use dfnode_tracker::{TaskId, VersionId};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::jobs::creation::region;
+use crate::jobs::creation::bucket_region_redirect;
 
 /// How often a file that has not begun is asked what it waits for.
 const START_POLL: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ pub(crate) async fn begin(
 ) -> Result<StartedFetch, GetError> {
     match Box::pin(begin_once(node, caller, request.clone(), watch)).await {
         Err(error) => {
-            let request = region::corrected(&request, &error).ok_or(error)?;
+            let request = bucket_region_redirect::corrected(&request, &error).ok_or(error)?;
             Box::pin(begin_once(node, caller, request, watch)).await
         }
         begun => begun,

@@ -34,13 +34,13 @@ pub mod fuzzing;
 mod handler_state;
 pub mod jobs;
 mod members;
-pub mod problems;
 mod record;
 mod share_limit;
 pub mod shares;
 mod steering;
 mod view;
 pub mod volumes;
+pub mod warning_findings;
 
 pub use api::tls::{StatusTls, status_tls};
 pub use context::Config;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use dfnode_source::file_names::{extension, is_page, is_same_path};
+use dfnode_source::file_name_encoding::{extension, is_page, is_same_path};
 use dfnode_source::pack::PackedFile;
 use dfnode_source::{Entry, Page, is_web};
 use url::Url;

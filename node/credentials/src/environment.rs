@@ -10,7 +10,7 @@ use std::{env, fmt};
 
 use bytes::Bytes;
 use dfnode_base::redact;
-use dfnode_base::{ambient, text};
+use dfnode_base::{ambient, text_encoding};
 use dfnode_http::{CONNECT_LIMIT, DialConfig, Dialer, HttpClient, Routes, TlsTrust};
 use dfnode_source::{RingCrypto, one_line};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -57,7 +57,7 @@ pub struct LookupContext {
 /// Reads lines of `NAME=VALUE`.
 pub(crate) fn read_variables(path: &Path) -> Result<Vec<(String, String)>, String> {
     let read = dfnode_base::trusted_path::open(path)
-        .and_then(|file| text::read(file, MAX_TEXT_BYTES as u64));
+        .and_then(|file| text_encoding::read(file, MAX_TEXT_BYTES as u64));
     let text = read.map_err(|error| format!("cannot read {}: {error}", redact::file_name(path)))?;
     let mut variables = Vec::new();
     for (index, line) in text.lines().map(str::trim).enumerate() {
@@ -225,7 +225,7 @@ impl Env for LookupContext {
 
 /// Reads a small text file, as any editor saves it.
 pub(crate) fn read(path: impl AsRef<Path>) -> std::io::Result<String> {
-    text::read(File::open(path)?, MAX_TEXT_BYTES as u64)
+    text_encoding::read(File::open(path)?, MAX_TEXT_BYTES as u64)
 }
 
 impl FileRead for LookupContext {

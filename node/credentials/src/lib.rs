@@ -10,7 +10,7 @@ mod environment;
 mod issuer_errors;
 mod login;
 mod node_keys;
-mod paths;
+mod path_expansion;
 mod pod_secret;
 mod providers;
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! Keeps a response's buffers within its share of the [budget](dfnode_base::budget).
+//! Keeps a response's buffers within its share of the [budget](dfnode_base::memory_budget).
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use dfnode_base::budget::chunk_bytes;
+use dfnode_base::memory_budget::chunk_bytes;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 /// The chunks of a response whose reader is busy: one in hyper's channel, one in the reader's, and one with the reader.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::budget::BudgetShare;
+use dfnode_base::memory_budget::BudgetShare;
 use futures::future::BoxFuture;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Empty};
@@ -25,13 +25,13 @@ use super::connection_login::{ConnectionLogins, logs_in, stays_logged_in};
 use super::dial::{CONNECT_LIMIT, DialError, DialedConnection, Dialer, ViaForwardProxy};
 use super::origin::{Authority, Origin, Scheme};
 use super::pool::Pool;
-use super::refusal_listener::{self, ObservedRequest};
+use super::refusal_observer::{self, ObservedRequest};
 use super::response_class::is_throttled;
 use super::tls::{TlsError, TlsErrorKind, TlsTrust, tls_error};
 use super::via::Via;
 use crate::buffer_budget::BudgetedStream;
+use crate::dial::ack_timeout::AckDeadline;
 use crate::dial::half_closed::HalfClosedStream;
-use crate::dial::socket::AckDeadline;
 use crate::dial::stream::Stream;
 use crate::tls::client_certificate::CertificateRequest;
 use crate::tls::legacy_diagnosis;
@@ -212,7 +212,7 @@ impl HttpClient {
         if let Some(again) = again.filter(|_| is_loop) {
             answer = self.send_to(origin, again, logins).await?;
         }
-        if let Some(hearing) = refusal_listener::report(attempt, &answer, self.dialer()) {
+        if let Some(hearing) = refusal_observer::report(attempt, &answer, self.dialer()) {
             hearing.await;
         }
         Ok(answer)

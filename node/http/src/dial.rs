@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use dfnode_base::lookup::{LookupError, Names};
+use dfnode_base::dns::{LookupError, Names};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use hyper::header::{HeaderMap, HeaderValue};
@@ -18,12 +18,12 @@ use tokio::net::TcpStream;
 use tokio::select;
 use tokio::time::{sleep, timeout};
 
+use self::ack_timeout::{AckTimeoutSocket, keep_alive};
 use self::http_proxy::HttpProxy;
 use self::routes::Routes;
-use self::socket::{AckTimeoutSocket, keep_alive};
 use self::stream::Stream;
 use super::allowlist::{Allowlist, Forbidden};
-use super::host_dns;
+use super::host_dns_fallback;
 use super::origin::{Authority, Origin, Scheme};
 use super::tls::{TlsError, TlsTrust};
 
@@ -279,7 +279,9 @@ impl Dialer {
         if proxy.is_some_and(|proxy| !proxy.is_local()) {
             limit = limit.min(PROXIED_LOOKUP_LIMIT);
         }
-        let found = host_dns::find(&self.names, authority, limit).await.ok()?;
+        let found = host_dns_fallback::find(&self.names, authority, limit)
+            .await
+            .ok()?;
         Some(found.iter().map(SocketAddr::ip).collect())
     }
 
@@ -375,7 +377,7 @@ impl Dialer {
         allowlist: Option<&Allowlist>,
     ) -> Result<Vec<SocketAddr>, DialError> {
         allowlist.map_or(Ok(()), |list| list.check(authority, []))?;
-        let found = host_dns::find(&self.names, authority, self.lookup_limit()).await;
+        let found = host_dns_fallback::find(&self.names, authority, self.lookup_limit()).await;
         let found = found.map_err(|error| DialError::Unknown(authority.to_string(), error))?;
         // These are the addresses that are dialled, so a name cannot change after its check.
         let addresses = found.iter().map(SocketAddr::ip);
@@ -453,11 +455,11 @@ fn needs_tls(authority: &Authority) -> DialError {
     DialError::Refused(authority.to_string(), io::Error::other(why))
 }
 
+pub(crate) mod ack_timeout;
 pub(crate) mod half_closed;
 pub(crate) mod http_proxy;
 pub(crate) mod no_proxy;
 pub(crate) mod routes;
-pub(crate) mod socket;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;

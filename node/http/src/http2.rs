@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use super::client::{Body, HttpClient, HttpError};
 use super::dial::CONNECT_LIMIT;
 use super::origin::Origin;
-use super::refusal_listener::{self, ObservedRequest};
+use super::refusal_observer::{self, ObservedRequest};
 
 const HTTP2: &[u8] = b"h2";
 /// Maximum size of a response head.
@@ -56,7 +56,7 @@ impl Http2Link {
         *request.version_mut() = Version::HTTP_2;
         let answer = requests.send_request(request).await;
         let answer = answer.map_err(|error| client.broken(&origin, &error))?;
-        if let Some(hearing) = refusal_listener::report(attempt, &answer, client.dialer()) {
+        if let Some(hearing) = refusal_observer::report(attempt, &answer, client.dialer()) {
             hearing.await;
         }
         Ok(answer)

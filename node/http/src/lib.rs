@@ -11,8 +11,8 @@
 //! - [`ExpiringMap`] remembers for a while what upstreams have said, such as their authorizations.
 //! - [`RefusalObserver`] hears of every response that may refuse a credential.
 //! - `health` records which upstreams are down, and tells them from slow ones.
-//! - `host_dns` asks the host's name servers while the DNS of a Kubernetes cluster is down.
-//! - `dial::socket` detects requests that TCP never acknowledges.
+//! - `host_dns_fallback` asks the host's name servers while the DNS of a Kubernetes cluster is down.
+//! - `dial::ack_timeout` detects requests that TCP never acknowledges.
 //! - `buffer_budget` limits each read to the response's share of memory.
 //! - `dial::half_closed` saves a response that came before the end of its request.
 //! - `tls::trust` verifies server certificates; `tls::engine_certificates` adds those that container engines trust per registry.
@@ -24,18 +24,18 @@ mod allowlist;
 mod buffer_budget;
 mod client;
 mod connection_login;
-mod cookies;
 mod dial;
 mod discard_body;
 mod expiring_map;
-pub mod host_dns;
+pub mod host_dns_fallback;
 mod host_pattern;
 mod http2;
 pub mod origin;
 mod pool;
 mod range_resume;
 mod redirect;
-mod refusal_listener;
+mod redirect_cookies;
+mod refusal_observer;
 mod response_class;
 mod tls;
 mod upstream_health;
@@ -44,11 +44,11 @@ mod via;
 pub use self::allowlist::Allowlist;
 pub use self::client::{Body, BodyError, HttpClient, HttpError, copy};
 pub use self::connection_login::ConnectionLogins;
+pub use self::dial::ack_timeout::keep_alive;
 pub use self::dial::http_proxy::LOGIN_ADVICE;
 pub use self::dial::http_proxy::{HttpProxy, UnusableProxy, basic};
 pub use self::dial::no_proxy::{DirectRule, ParseDirectError};
 pub use self::dial::routes::Routes;
-pub use self::dial::socket::keep_alive;
 pub use self::dial::stream::Stream;
 pub use self::dial::{CONNECT_LIMIT, DialConfig, DialError, Dialer};
 pub use self::discard_body::drain;
@@ -57,7 +57,7 @@ pub use self::host_pattern::{HostPattern, ParseHostError};
 pub use self::http2::Http2Link;
 pub use self::range_resume::{Resume, RetryPolicy};
 pub use self::redirect::{RedirectChain, RedirectError, RedirectPolicy, in_ascii, leave_origin};
-pub use self::refusal_listener::{CallerRoots, ObservedRequest, RefusalObserver};
+pub use self::refusal_observer::{CallerRoots, ObservedRequest, RefusalObserver};
 pub use self::response_class::{ResponseClass, classify};
 pub use self::tls::system_store::system_roots;
 pub use self::tls::trust::{OWN_CA_NAME, TrustError, crypto_provider, trusting};

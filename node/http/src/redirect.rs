@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
-use super::cookies::Cookies;
+use super::redirect_cookies::Cookies;
 
 /// Headers kept on a cross-origin redirect. Any other header may be a secret, whatever its name.
 const FOR_ANY_ORIGIN: &[HeaderName] = &[

@@ -12,10 +12,10 @@ mod block_pages;
 mod cdn_redirect;
 mod first_read;
 mod range_read;
-mod redirect_target;
+mod redirect_probe;
+mod revalidate;
 mod sending;
 mod through_parent;
-mod validate;
 
 use std::net::IpAddr;
 use std::ops::Range;

@@ -18,18 +18,16 @@ mod backends;
 pub mod caller_source;
 mod client;
 mod config;
-mod content_name;
 mod control;
+mod digest_name;
 mod events;
 #[doc(hidden)]
-pub mod file_names;
+pub mod file_name_encoding;
 #[cfg(any(fuzzing, test))]
 pub mod fuzzing;
 mod held;
 mod http;
 pub mod hubs;
-#[doc(hidden)]
-pub mod image_names;
 mod listing;
 #[doc(hidden)]
 pub mod pack;
@@ -39,6 +37,8 @@ mod redact;
 mod request;
 mod response;
 pub mod share;
+#[doc(hidden)]
+pub mod shared_image_names;
 mod sign;
 #[cfg(test)]
 mod tests;
@@ -70,9 +70,9 @@ pub use self::backends::{
 };
 pub use self::client::SourceSetupError;
 pub use self::config::SourceConfig;
-pub use self::content_name::{ContentName, authority};
 use self::control::ResponseMeter;
 pub use self::control::{AnsweredBy, ConnectionCaps, Gate, RequestOutcome, Urgency};
+pub use self::digest_name::{ContentName, authority};
 use self::events::Redirects;
 pub use self::events::{Confirmed, HeadAt, SourceEvent};
 pub use self::held::{Held, held};
@@ -100,7 +100,7 @@ pub use self::response::{CallerSuppliedResponse, RedirectHead};
 pub use self::sign::RingCrypto;
 pub use self::unconditional_ranges::FileStat;
 
-/// Capacity of a read's channel, which the [budget](dfnode_base::budget) counts on. The kernel does the reading ahead.
+/// Capacity of a read's channel, which the [budget](dfnode_base::memory_budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
 /// For how long a later read of a file, and its first, is repeated after a 403 while the server is serving others.
 const FORBIDDEN_RANGE_PATIENCE: Duration = Duration::from_secs(30);

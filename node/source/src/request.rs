@@ -31,7 +31,7 @@ use super::redact::Redacted;
 use super::response::CallerSuppliedResponse;
 use crate::backends::url_parts::{has_ticket, is_web};
 use crate::caller_source::CallerSourceHandle;
-use crate::content_name::ContentName;
+use crate::digest_name::ContentName;
 
 /// Size of the probe's range. This is one piece for most files, so the first lease has the usual size.
 pub const PROBE_BYTES: u64 = 4 * 1024 * 1024;

@@ -9,7 +9,7 @@
 //! Members tell each other the answers to callers without credentials (`ops/answer_sync.rs`). Hubs, and content that is named
 //! by its digest, have rules of their own.
 
-mod log;
+mod persistence;
 mod table;
 
 use std::path::{Path, PathBuf};
@@ -34,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use self::table::{Answer, Asker, Outcome, Table};
-use crate::callbacks::notifications::LoopSharedState;
-use crate::host_local::strip_host_marker;
+use crate::callbacks::loop_shared_state::LoopSharedState;
+use crate::host_local_urls::strip_host_marker;
 
 /// The pause after a failure to save.
 const SAVE_RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -117,8 +117,8 @@ impl Answers {
         credential_key: [u8; 32],
         news: Arc<LoopSharedState>,
     ) -> Self {
-        let path = data.join(log::FILE);
-        let table = log::load(&path);
+        let path = data.join(persistence::FILE);
+        let table = persistence::load(&path);
         Self {
             loaded: table.end,
             table: Mutex::new(table),
@@ -366,10 +366,12 @@ impl Answers {
     /// Takes a member's answer. Returns its file if the copies of that must become public.
     pub(crate) fn hear(&self, sent: &SentAnswer) -> Option<TaskId> {
         let answer = Answer {
-            file: TaskId::from_bytes(log::from_hex(&sent.task)?),
+            file: TaskId::from_bytes(persistence::from_hex(&sent.task)?),
             asker: Asker::Anybody,
             outcome: match &sent.version {
-                Some(version) => Outcome::Given(VersionId::from_bytes(log::from_hex(version)?)),
+                Some(version) => {
+                    Outcome::Given(VersionId::from_bytes(persistence::from_hex(version)?))
+                }
                 None => Outcome::Refused,
             },
             number: sent.number,
@@ -391,7 +393,7 @@ impl Answers {
             let end = self.table.lock().end;
             let save = move || {
                 let unsaved = own.table.lock().since(saved);
-                log::save(&own.path, &unsaved, || own.table.lock().since(0))
+                persistence::save(&own.path, &unsaved, || own.table.lock().since(0))
             };
             if end > saved
                 && let Ok(Err(error)) = spawn_blocking(save).await

@@ -9,7 +9,7 @@ use dfnode_source::Page;
 use dfnode_store::Store;
 use futures::future::BoxFuture;
 
-use crate::host_local::HostLocalClassifier;
+use crate::host_local_urls::HostLocalClassifier;
 
 /// Learns of a source's response before the caller does. Each request has its final endpoint and credentials. For a
 /// client of the proxy, `user` is `None`.

@@ -1,7 +1,7 @@
 //! The node's side of `dfnode doctor`: it probes other hosts and its own disk when a local caller asks.
 
-mod hosts;
 mod kernel;
+mod probe_targets;
 mod report;
 
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use dfnode_transport::discovery::{JoinFile, JoinTarget};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-pub(crate) use self::hosts::ClusterView;
 #[doc(hidden)]
 pub use self::kernel::{KernelLimits, NeighbourTable};
+pub(crate) use self::probe_targets::ClusterView;
 pub use self::report::{Checkup, Disk, DownMember, Host, ProxyState, Relation};
 use crate::{Config, Settings};
 

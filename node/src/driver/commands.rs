@@ -21,10 +21,10 @@ use tokio::time::Instant;
 use super::views::Views;
 use super::{DownloadJob, Driver, legacy_host_local};
 use crate::Warning;
-use crate::callbacks::unpacker::UnpackedFile;
+use crate::callbacks::packed_files::UnpackedFile;
 use crate::checkup::ClusterView;
 use crate::offered_files::VerifiedFile;
-use crate::replica::ReplicaRequest;
+use crate::replica_request::ReplicaRequest;
 use crate::sparse::ClusterCopies;
 use crate::telemetry::pieces::PieceList;
 

@@ -29,11 +29,11 @@ use super::idle_timer::Activity;
 use super::memory_windows::Windows;
 use super::stats::{BypassReason, Stats};
 use crate::answers::Answers;
-use crate::callbacks::notifications::LoopSharedState;
+use crate::callbacks::loop_shared_state::LoopSharedState;
 use crate::config::LimitsConfig;
 use crate::faults::Faults;
-use crate::host_local::HostLocalClassifier;
-use crate::removal_events::RemovalHistory;
+use crate::host_local_urls::HostLocalClassifier;
+use crate::removal_history::RemovalHistory;
 use crate::settings::Settings;
 use crate::traces::OptionalTracer;
 

@@ -1,4 +1,4 @@
-//! Reuses tasks for host-local URLs that the first release cached without the host marker of [`crate::host_local`].
+//! Reuses tasks for host-local URLs that the first release cached without the host marker of [`crate::host_local_urls`].
 //!
 //! Another host may use the same id for a different file. Such a task is therefore used only if the local source
 //! confirms its version or is unreachable.
@@ -9,9 +9,9 @@ use dfnode_tracker::{Extent, Meta, TaskId};
 use tokio::time::Instant;
 
 use super::context::SharedHandles;
-use super::reads::ask;
+use super::source_reads::ask;
 use super::tasks::Tasks;
-use crate::host_local;
+use crate::host_local_urls;
 
 /// A request without its host marker, and the version that is cached for it.
 pub(super) struct LegacyTask {
@@ -21,7 +21,7 @@ pub(super) struct LegacyTask {
 
 /// Finds an unmarked task that may hold the content of `request`.
 pub(super) fn inherited(tasks: &Tasks, request: &Fetch) -> Option<LegacyTask> {
-    let tag = host_local::strip_host_marker(&request.tag)?.to_owned();
+    let tag = host_local_urls::strip_host_marker(&request.tag)?.to_owned();
     if request.source == SourcePolicy::Only {
         return None;
     }
@@ -60,7 +60,7 @@ pub(super) fn task_or_inherited(
     tag: &str,
 ) -> TaskId {
     let of = |tag: &str| task_of_url(url, filter, tag, &[], None);
-    let (task, older) = (of(tag), host_local::strip_host_marker(tag).map(of));
+    let (task, older) = (of(tag), host_local_urls::strip_host_marker(tag).map(of));
     older
         .filter(|older| tasks.contains(*older) && !tasks.contains(task))
         .unwrap_or(task)

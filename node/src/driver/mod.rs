@@ -11,7 +11,7 @@
 //! | `mesh` | gossip, links, joining and addresses |
 //! | `tasks` | each task's version, file and completion |
 //! | `exchange` | blocks to and from peers |
-//! | `reads` | requests to the source |
+//! | `source_reads` | requests to the source |
 //! | `callers` | local downloads, cached or direct |
 
 mod callers;
@@ -24,7 +24,7 @@ mod legacy_host_local;
 mod memory_windows;
 mod mesh;
 mod outputs;
-mod reads;
+mod source_reads;
 mod stats;
 mod tasks;
 mod views;
@@ -55,7 +55,7 @@ pub(crate) use self::idle_timer::Activity;
 pub(crate) use self::mesh::Joining;
 use self::mesh::Mesh;
 pub(crate) use self::mesh::generation::{GENERATION_FILE, next as next_generation};
-use self::reads::SourceReads;
+use self::source_reads::SourceReads;
 pub(crate) use self::stats::Stats;
 use self::tasks::Tasks;
 pub(crate) use self::tasks::previous_id;
@@ -100,8 +100,8 @@ enum Report {
     Mesh(mesh::Report),
     Tasks(tasks::Report),
     Exchange(exchange::Report),
-    Reads(reads::Report),
-    Callers(callers::BackgroundEvent),
+    Reads(source_reads::Report),
+    Callers(callers::CallerReport),
 }
 
 /// One input to the loop.

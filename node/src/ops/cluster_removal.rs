@@ -18,7 +18,7 @@ use super::operation::OpError;
 use super::removal::{check_is_open, remove_task};
 use crate::driver::Command;
 use crate::packs::{IfFull, single_out};
-use crate::removal_events::hash;
+use crate::removal_history::hash;
 
 /// The limit on tasks that one removal announces in addition to the named one. Each takes one of this node's gossip
 /// slots for a day.

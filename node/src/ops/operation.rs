@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dfnode_api::principal::{Principal, Right};
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

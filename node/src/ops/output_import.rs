@@ -11,8 +11,8 @@ use dfnode_api::access::task_of;
 use dfnode_api::get::{Download, Fetch, Role, SourcePolicy, check_header_count};
 use dfnode_api::principal::Principal;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::descriptor::UntrustedFd;
 use dfnode_base::metrics::Metric;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_source::hubs::HubPath;
 use dfnode_source::share::is_share;
 use dfnode_source::{Redacted, SourceEvent, is_web};
@@ -27,7 +27,7 @@ use super::folders::uid_of;
 use super::handler_context::HandlerContext;
 use super::operation::OpError;
 use crate::driver::{Command, has_host};
-use crate::host_local::strip_host_marker;
+use crate::host_local_urls::strip_host_marker;
 use crate::offered_files::{Proof, VerifiedFile};
 
 const OFFERED: Metric = Metric::new(

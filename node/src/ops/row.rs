@@ -34,7 +34,7 @@ macro_rules! operations {
             const NAME: &'static str = $name;
             const RIGHT: $crate::ops::Right = $crate::ops::Right::$right;
             type Reply = $reply;
-            $(fn file(&mut self) -> Option<&mut Option<std::sync::Arc<dfnode_base::descriptor::UntrustedFd>>> {
+            $(fn file(&mut self) -> Option<&mut Option<std::sync::Arc<dfnode_base::untrusted_fd::UntrustedFd>>> {
                 Some(&mut self.$file)
             })?
         })*

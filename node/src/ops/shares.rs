@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use dfnode_api::policy::plain;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::descriptor::{UntrustedFd, is_on_fuse, run_aside};
 use dfnode_base::limits::Limiter;
+use dfnode_base::untrusted_fd::{UntrustedFd, is_on_fuse, run_aside};
 use dfnode_source::share::{DigestAddress, Key};
 use dfnode_store::holds::AllowedContentLocation;
 use dfnode_store::outside::{HashedFile, OfferError, ShareTaskIdentity};

@@ -5,11 +5,11 @@
 //! - `reader` gets a pack's files from the source, and `cluster_dedup` those that the cluster has.
 //! - `unpack` makes a packed file a task of its own, and `holders` finds the member that can do that, by `holder_hints`.
 //! - `digests` finds the packed files whose digests are blocked.
-//! - `for_driver` does such work for the event loop.
+//! - `driver_callbacks` does such work for the event loop.
 
 mod cluster_dedup;
 mod digests;
-mod for_driver;
+mod driver_callbacks;
 mod holder_hints;
 mod holders;
 mod reader;

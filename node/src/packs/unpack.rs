@@ -26,7 +26,7 @@ use url::Url;
 
 use super::digests::digest_of;
 use super::reader::FoundFile;
-use crate::callbacks::unpacker::UnpackedFile;
+use crate::callbacks::packed_files::UnpackedFile;
 use crate::driver::Command;
 use crate::ops::{HandlerContext, OpError};
 

@@ -3,7 +3,7 @@
 pub(crate) mod completion;
 pub(crate) mod counters;
 pub(crate) mod display_names;
-pub(crate) mod distances;
 pub(crate) mod journal;
 pub(crate) mod log_bursts;
 pub(crate) mod pieces;
+pub(crate) mod round_trips;

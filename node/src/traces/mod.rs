@@ -6,7 +6,7 @@
 //! This module is internal to dfnode and has no stable interface.
 
 mod activity;
-mod requests;
+mod span_requests;
 mod suppliers;
 
 use std::sync::OnceLock;
@@ -22,8 +22,8 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::activity::ByteRoute;
 use self::activity::{Activity, FlowTotals};
-pub(crate) use self::requests::answer;
-pub use self::requests::start;
+pub(crate) use self::span_requests::answer;
+pub use self::span_requests::start;
 use self::suppliers::PendingRequest;
 pub(crate) use self::suppliers::RequestUploadSpans;
 use crate::telemetry::display_names::shorten;

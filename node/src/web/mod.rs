@@ -2,8 +2,8 @@
 
 mod connection;
 mod console;
-mod metrics;
 pub(crate) mod pages;
+mod status_gauges;
 
 use std::io;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use dfnode_api::get::PeerView;
 use dfnode_http::Body;
-use dfnode_http::host_dns::lacks_cluster_dns;
+use dfnode_http::host_dns_fallback::lacks_cluster_dns;
 use dfnode_tracker::TaskId;
 use http_body_util::{BodyExt as _, Full};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
@@ -89,7 +89,8 @@ crate::operations! {
 pub(crate) async fn metrics(node: Arc<HandlerContext>, _: Uri) -> Answer {
     node.view(Viewer, RefreshMetrics).await;
     let status = node.view(Viewer, ShowStatus).await;
-    let text = super::metrics::render(&status, has_failed_to_join(&node).await, &node.metrics);
+    let text =
+        super::status_gauges::render(&status, has_failed_to_join(&node).await, &node.metrics);
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     answer(StatusCode::OK, kind, text)
 }

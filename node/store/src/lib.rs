@@ -3,7 +3,7 @@
 //! Each version of a task has one file, written out of order. After [`put`](Store::put), a block can be read from
 //! memory at once. Writer threads copy it into the file. At most one second or 64 MiB later, a commit begins
 //! that records the block in the index. After a crash, unlisted blocks count as missing, and the others are verified.
-//! A commit syncs the file first, unless that is new and was promised to nobody (`entry/deferred_copy.rs`).
+//! A commit syncs the file first, unless that is new and was promised to nobody (`entry/deferred_sync.rs`).
 //!
 //! Every method may be called from an event loop: disk work happens on the store's threads or on the
 //! runtime's blocking ones. [`Store::open`], [`Store::open_file`] and [`Store::remove`] make a few short
@@ -27,13 +27,13 @@ mod index;
 mod inner;
 mod lookup;
 pub mod notes;
-mod origin_info;
 pub mod outside;
 #[doc(hidden)]
 pub mod packs;
-mod previous_version;
 mod record;
 mod recovery;
+mod set_aside_versions;
+mod source_metadata;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -63,11 +63,13 @@ pub use self::error::{OpenError, PutError, ReadError, ReserveError};
 use self::inner::Inner;
 #[doc(hidden)]
 pub use self::lookup::locate::{LocatedVersion, LocationKind};
-pub use self::lookup::view::{ImportedTask, StoreEvent, StoreStats, StoredTask, TaskSummary};
-pub use self::origin_info::About;
+pub use self::lookup::report_types::{
+    ImportedTask, StoreEvent, StoreStats, StoredTask, TaskSummary,
+};
 use self::recovery::lock::FolderLock;
-pub use self::recovery::reopen::{clear, remove_oldest_file};
+pub use self::recovery::reconcile::{clear, remove_oldest_file};
 pub use self::recovery::startup_tasks::StoredTasks;
+pub use self::source_metadata::About;
 #[doc(hidden)]
 pub use self::space::reservation_purpose::ReservationScope;
 pub use self::space::reserve::Pin;
@@ -75,7 +77,7 @@ pub use self::space::retention_budget::SpaceLimits;
 pub use self::space::size_or_percent::{DEFAULT_SHARE_SPACE, Portion};
 pub use self::space::space_notifier::{CacheRetries, SpaceWatch, SpaceWatchFactory, WORTH_BYTES};
 #[doc(hidden)]
-pub use self::{clock::SteadyClock, holds::in_memory::UnsavedHold, previous_version::version_id};
+pub use self::{clock::SteadyClock, holds::in_memory::UnsavedHold, set_aside_versions::version_id};
 
 /// A cheaply cloneable handle to the store.
 ///
@@ -141,7 +143,7 @@ impl Store {
         has_record: bool,
     ) -> Result<(Opened, StoredTasks), OpenError> {
         let (events, received) = mpsc::unbounded_channel();
-        let (inner, lock, tasks) = recovery::reopen::reopen(folder, config, has_record, events)?;
+        let (inner, lock, tasks) = recovery::reconcile::reopen(folder, config, has_record, events)?;
         let inner = Arc::new(inner);
         let failed = |source| OpenError::Folder {
             path: folder.to_owned(),

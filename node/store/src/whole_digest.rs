@@ -9,8 +9,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-use dfnode_base::budget::{BudgetShare, chunk_bytes};
 use dfnode_base::buffers::Buffer;
+use dfnode_base::memory_budget::{BudgetShare, chunk_bytes};
 use dfnode_tracker::{BlockIndex, Digest, Meta, TaskId};
 use md5::{Digest as _, Md5};
 use ring::digest::{Context, SHA256};

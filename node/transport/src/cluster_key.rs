@@ -1,13 +1,13 @@
 //! The cluster key: a shared secret that grants membership.
 
-mod remember;
+mod save_as_default;
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use dfnode_base::text::BOM;
+use dfnode_base::text_encoding::BOM;
 use dfnode_base::{ambient, private_file, redact, trusted_path};
 
 /// The name of the key's file in the data folder.

@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use hyper::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::Instant;
 
-use crate::accept::connection::{AcceptedConnect, InterceptDecision, record_failure};
+use crate::accept::connect_session::{AcceptedConnect, InterceptDecision, record_failure};
 use crate::accept::{blocklist, intercept_check};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;

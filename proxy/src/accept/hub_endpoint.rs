@@ -8,7 +8,7 @@ use hyper::header::{HOST, HeaderMap};
 use hyper::{Request, Response, StatusCode, Uri};
 use url::{Position, Url};
 
-use crate::accept::hub_url_rewrite::{RequestFacts, path_at_hub};
+use crate::accept::hub_response_rewrite::{RequestFacts, path_at_hub};
 use crate::accept::{mirror_links, routing};
 use crate::context::ProxyContext;
 use crate::error_response;

@@ -17,7 +17,7 @@ use tracing::debug;
 
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
-use crate::intercept::{host_trust, probe};
+use crate::intercept::{host_trust, registry_probe};
 use crate::origin::{Authority, Origin, Scheme};
 use crate::tools::packages;
 
@@ -102,7 +102,7 @@ pub(super) async fn obstacle_in_time(
 ) -> Result<Option<Bypass>, UpstreamError> {
     let (context, server) = (Arc::clone(shared), target.clone());
     let mut examining = Box::pin(async move { obstacle(&context, &server).await });
-    if let Ok(outcome) = timeout(probe::CLIENT_WAIT, &mut examining).await {
+    if let Ok(outcome) = timeout(registry_probe::CLIENT_WAIT, &mut examining).await {
         return outcome;
     }
     if let Some(permit) = shared.try_permit() {
@@ -157,8 +157,10 @@ pub(super) async fn classify(shared: &Arc<ProxyContext>, origin: &Origin) -> IsR
         return verdict;
     }
     let connections = shared.client.connections.clone();
-    let mut probing = Box::pin(probe::classify(connections, origin.clone()));
-    let in_time = timeout(probe::CLIENT_WAIT, &mut probing).await.ok();
+    let mut probing = Box::pin(registry_probe::classify(connections, origin.clone()));
+    let in_time = timeout(registry_probe::CLIENT_WAIT, &mut probing)
+        .await
+        .ok();
     let mut verdict = in_time.unwrap_or(IsRegistry::Unclear);
     if verdict == IsRegistry::Unclear
         && Box::pin(stale_if_error::has_notes(&shared.registries, origin)).await

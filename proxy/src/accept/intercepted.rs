@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::server::{StartHandshake, TlsStream};
 use tracing::warn;
 
-use crate::accept::{routing, server};
+use crate::accept::{http_server, routing};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::intercept::client_identity::ClientKind;
@@ -107,7 +107,7 @@ impl Interception {
                 Ok::<_, Infallible>(routing::serve(&shared, &origin, request).await)
             }
         };
-        let served = server::serve(&self.shared, stream, service).await;
+        let served = http_server::serve(&self.shared, stream, service).await;
         // Node.js checks the certificate only after the handshake.
         if !has_asked.load(Ordering::Relaxed) && began.elapsed() < REJECTION_TIME {
             self.note(RejectionSign::Silence(self.opened));

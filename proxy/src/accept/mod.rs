@@ -2,16 +2,16 @@
 
 mod blocklist;
 pub(crate) mod connect;
-mod connection;
-pub(crate) mod dispatch;
+mod connect_session;
 mod half_close;
+pub(crate) mod http_server;
 mod hub_endpoint;
-mod hub_url_rewrite;
+mod hub_response_rewrite;
 mod intercept_check;
 mod intercepted;
 pub(crate) mod mirror;
 pub(crate) mod mirror_chain;
 mod mirror_links;
-mod package;
+mod package_redirects;
+pub(crate) mod request_dispatch;
 pub(crate) mod routing;
-pub(crate) mod server;

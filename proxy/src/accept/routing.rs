@@ -15,14 +15,14 @@ use hyper::body::Body as _;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
 use hyper::{Method, Request, Response, Version};
 
-use crate::accept::{blocklist, package};
+use crate::accept::{blocklist, package_redirects};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::incidents::{reads_image, record_pull};
 use crate::origin::Origin;
 use crate::serve::{
-    blob, bypassed_versions, checked_blob, file, invalidation, manifest, ping_and_head, relay,
-    shared_image, test_image, token_coalescing,
+    blob, bypassed_versions, checked_blob, file, manifest, ping_and_head, refusal_invalidation,
+    relay, shared_image, test_image, token_coalescing,
 };
 use crate::tools::packages;
 use crate::user_accounting::Account;
@@ -85,7 +85,7 @@ async fn serve_allowed(
         }
         let is_noted = answer.extensions().get::<Bypass>() == Some(&Bypass::Refused);
         if !is_noted && classify(status, about).is_refusal() {
-            Box::pin(invalidation::note_relayed(shared, origin, &request)).await;
+            Box::pin(refusal_invalidation::note_relayed(shared, origin, &request)).await;
         }
     }
     if is_last || !answer.status().is_server_error() {
@@ -204,7 +204,7 @@ async fn share(
     let package = path.is_none().then(|| packages::shared_request(request));
     let package = package.flatten().filter(|_| is_theirs);
     if let Some(request) = package.as_ref().filter(|_| shared.servers().packages) {
-        return package::serve(shared, origin, request).await;
+        return package_redirects::serve(shared, origin, request).await;
     }
     // A file can have a path like that of a tag.
     match path.filter(|path| path.digest().is_some() || !has_rule()) {

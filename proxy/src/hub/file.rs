@@ -40,7 +40,7 @@ use crate::context::ProxyContext;
 use crate::serve::download::{OpenError, ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
-use crate::serve::sparse;
+use crate::serve::sparse_range_bypass;
 use crate::tools::HubSite;
 
 const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
@@ -265,7 +265,7 @@ impl RangeRequest<'_> {
         }
         let (shared, hooks) = (self.shared, self.shared.node.hooks());
         let length = file.length.filter(|_| file.kind() == DigestKind::Sha256)?;
-        let asked = sparse::asked(shared, self.wanted, Some(length))?;
+        let asked = sparse_range_bypass::asked(shared, self.wanted, Some(length))?;
         let range = asked.bytes.clone();
         let pinned = self.fetch.clone().pinned_to(self.place, file).ok()?;
         hooks.policy().check_request(&pinned).ok()?;
@@ -282,14 +282,15 @@ impl RangeRequest<'_> {
         };
         let url = self.place.at(revision, &self.place.path).served_at().ok()?;
         *request.uri_mut() = url[Position::BeforePath..].parse().ok()?;
-        let got = sparse::read(shared, &self.site.origin, &request, &range, length).await?;
+        let got =
+            sparse_range_bypass::read(shared, &self.site.origin, &request, &range, length).await?;
         let of_hub = got.redirects.first();
         let of_hub = of_hub.map_or_else(|| got.answer.headers(), |(_, headers)| headers);
         if !is_fresh && of_hub.get(COMMIT)? != file.revision.as_str() {
             return None;
         }
         let about = headers_of(self.site, file, DescribedBy::Hub)?;
-        Some(sparse::respond(
+        Some(sparse_range_bypass::respond(
             shared,
             got.answer.into_body(),
             about,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::file::fetch_of;
 use super::path::ApiQuery;
 use super::state::repository_key;
-use super::{catalogue, noted_responses, outage_notes, stale_if_error};
+use super::{noted_responses, outage_notes, report_listed_files, stale_if_error};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::serve::relay;
@@ -78,7 +78,14 @@ pub(super) async fn serve(
         Some(page) => {
             let listed = &shared.hubs.listed;
             listed.insert(repository_key(&top), Instant::now());
-            catalogue::saw_listing(shared, &top, &asked, &page.json, page.link.as_deref()).await;
+            report_listed_files::saw_listing(
+                shared,
+                &top,
+                &asked,
+                &page.json,
+                page.link.as_deref(),
+            )
+            .await;
             outage_notes::saw_page(shared, site, &top, asked, sent, page);
         }
         None => outage_notes::saw_relayed(shared, site, &top, &asked, &answer),

@@ -3,15 +3,15 @@
 //! `path` says what a request is for. `file` has the hub authorize the client and serves the task that `hf://` and
 //! `modelscope://` URLs have. `listing` relays descriptions and lists of files, without the offers of Xet, which would
 //! bypass the node. `outage_notes` writes notes of relayed responses, and `stale_if_error` answers from the notes while
-//! the hub is down. `verified_body` aborts a response whose file is wrong. `catalogue` remembers which files a model has.
-//! `xet` keeps the offer of Xet for a file that clients can read in no other way.
+//! the hub is down. `verified_body` aborts a response whose file is wrong. `report_listed_files` remembers which files a
+//! model has. `xet` keeps the offer of Xet for a file that clients can read in no other way.
 
-mod catalogue;
 mod file;
 mod listing;
 mod noted_responses;
 mod outage_notes;
 mod path;
+mod report_listed_files;
 mod stale_if_error;
 mod state;
 mod verified_body;

@@ -5,5 +5,5 @@ pub(crate) mod client_identity;
 pub(crate) mod hello;
 pub(crate) mod host_trust;
 pub(crate) mod leaf;
-pub(crate) mod probe;
+pub(crate) mod registry_probe;
 pub(crate) mod rejections;

@@ -1,17 +1,18 @@
 //! Serves the clients of S3 stores.
 //!
 //! `request` says which object a request reads, or why it must be relayed. `authorize` sends the client's own signed
-//! request to the store, at the cost of few bytes. `fetch` chooses the credential with which the node then reads that
-//! version, under the same name as `dfnode get`. `read_ahead` fetches the ranges that a client will ask for next. `listing` tells
-//! the catalogue what a client has listed, and `stale_if_error` serves public objects while the store is down.
+//! request to the store, at the cost of few bytes. `source_request` chooses the credential with which the node then reads
+//! that version, under the same name as `dfnode get`. `read_ahead` fetches the ranges that a client will ask for next.
+//! `listing` tells the catalogue what a client has listed, and `stale_if_error` serves public objects while the store is
+//! down.
 
 mod authorize;
-mod fetch;
 mod grants;
 mod listing;
 mod read_ahead;
 mod request;
 mod sequential_readers;
+mod source_request;
 mod stale_if_error;
 
 use std::ops::ControlFlow;
@@ -38,7 +39,7 @@ use crate::context::ProxyContext;
 use crate::origin::Origin;
 use crate::serve::download::{ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
-use crate::serve::{bypassed_versions, relay, sparse};
+use crate::serve::{bypassed_versions, relay, sparse_range_bypass};
 use crate::user_accounting::Account;
 
 /// How long the head of a response waits for the node. Run:ai's streamer asks again after 4 s without one.
@@ -128,8 +129,8 @@ struct CacheableGet<'a> {
 impl CacheableGet<'_> {
     async fn serve(self, object: &Object, account: Account) -> Result<Response<Body>, Bypass> {
         let (shared, origin) = (self.shared, self.origin);
-        let (fetch, public) = Box::pin(fetch::choose(&self, object)).await?;
-        sparse::check(shared, self.read.wanted, || fetch.clone()).await?;
+        let (fetch, public) = Box::pin(source_request::choose(&self, object)).await?;
+        sparse_range_bypass::check(shared, self.read.wanted, || fetch.clone()).await?;
         let asked = Instant::now();
         let grant = match Box::pin(authorize::check(&self, public.clone())).await? {
             Verdict::Granted(grant) => grant,
@@ -154,7 +155,7 @@ impl CacheableGet<'_> {
                 .remove(&Grants::key_of_public(&fetch.url));
             return Err(Bypass::Response);
         }
-        let mut fetch = Box::pin(fetch::or_on_web(&self, fetch, version)).await;
+        let mut fetch = Box::pin(source_request::or_on_web(&self, fetch, version)).await;
         (fetch.seen, fetch.max_age) = (Some((version, Instant::now())), Some(Duration::ZERO));
         let failed = || {
             shared.stats.fallbacks.add(1);

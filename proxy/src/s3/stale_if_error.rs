@@ -16,7 +16,7 @@ use tokio::select;
 use tracing::warn;
 
 use super::request::{self, GetParameters, Object};
-use super::{as_sent, fetch};
+use super::{as_sent, source_request};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
@@ -46,7 +46,7 @@ impl<'a> OutageRequest<'a> {
         let read = GetParameters::of_get_or_head(request).ok()?;
         let (request, version) = (as_sent(request), read.version.as_deref());
         let name = normalize(&object.url(version)?).ok()?;
-        let mut fetch = fetch::anonymous(name, url_of(origin, &request)?, version);
+        let mut fetch = source_request::anonymous(name, url_of(origin, &request)?, version);
         (fetch.source, fetch.max_age) = (SourcePolicy::Never, Some(Duration::ZERO));
         // The cache does not know whether a redirect has led beyond the hosts that pods may reach.
         (!read.has_condition && shared.client.allowlist.is_none()).then_some(Self {

@@ -3,7 +3,7 @@
 //! On the host that holds the lease it also brings a small file, or the beginning of a larger one. Every other host
 //! asks for one byte.
 
-use dfnode_content::registry::probe;
+use dfnode_content::registry::content_probe;
 use dfnode_content::upstream::redirect::{FinalResponse, in_turn};
 use dfnode_content::upstream::{UpstreamError, head, set};
 use dfnode_http::{Body, copy};
@@ -44,7 +44,7 @@ impl AuthorizationOutcome {
         let first = Self::once(shared, origin, request, claim).await;
         let is_worth = |answer: &&Response<Body>| {
             answer.status() == StatusCode::PARTIAL_CONTENT
-                && probe::length_of(answer) >= Some(WORTH_SETTLING_BYTES)
+                && content_probe::length_of(answer) >= Some(WORTH_SETTLING_BYTES)
         };
         let answer = first.answer.as_ref().ok().filter(is_worth);
         let Some(delay) = answer.and_then(|answer| settles_in(answer.headers())) else {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use dfnode_content::registry::ContentPath;
 use dfnode_content::registry::authorization_cache::Key;
 use dfnode_content::registry::authorize::{self, AuthorizationResult};
-use dfnode_content::registry::probe::DIGEST;
+use dfnode_content::registry::content_probe::DIGEST;
 use dfnode_content::upstream::credential::{for_source, may_identify, route_of};
 use dfnode_content::upstream::{body, head, set, url_of};
 use dfnode_http::{Body, FallbackTimeout};
@@ -37,7 +37,7 @@ use crate::serve::authorizing_request::is_like_a_probe;
 use crate::serve::download::{ResourceMetadata, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
-use crate::serve::{checked_blob, multipart, relay, sparse};
+use crate::serve::{checked_blob, multipart, relay, sparse_range_bypass};
 
 const API_VERSION: HeaderName = HeaderName::from_static("docker-distribution-api-version");
 /// The `max-age` of a blob that the node shares by its URL, because it cannot name content by that kind of digest.
@@ -246,7 +246,7 @@ impl Blob {
 
     /// Reads a range from the registry alone.
     pub(crate) async fn read_upstream(&self, range: &Range<u64>) -> Option<Body> {
-        let got = sparse::read(
+        let got = sparse_range_bypass::read(
             &self.shared,
             &self.origin,
             &self.request,
@@ -260,7 +260,7 @@ impl Blob {
     /// want the same ranges. The smallest blocks waste too little to go without the cache.
     async fn pass_if_sparse(&self, wanted: RequestedRange) -> Option<Response<Body>> {
         let (shared, length) = (&self.shared, self.length);
-        let mut asked = sparse::asked(shared, wanted, Some(length))?;
+        let mut asked = sparse_range_bypass::asked(shared, wanted, Some(length))?;
         asked.is_popular = true;
         let (range, hooks) = (asked.bytes.clone(), shared.node.hooks());
         if Layout::of_length(length)?.block_bytes() == MIN_BLOCK_BYTES
@@ -269,7 +269,7 @@ impl Blob {
             return None;
         }
         let body = self.read_upstream(&range).await?;
-        Some(sparse::respond(
+        Some(sparse_range_bypass::respond(
             shared,
             body,
             self.headers(),

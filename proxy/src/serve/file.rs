@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dfnode_content::registry::authorize::holds_for_any_range;
-use dfnode_content::registry::probe;
+use dfnode_content::registry::content_probe;
 use dfnode_content::upstream::credential::{for_source, is_plain};
 use dfnode_content::upstream::{UpstreamError, head, url_of};
 use dfnode_http::{Body, FallbackTimeout, ResponseClass, classify, copy};
@@ -40,7 +40,7 @@ use crate::serve::authorizing_request::AuthorizationOutcome;
 use crate::serve::download::{ResourceMetadata, open, open_within, part};
 use crate::serve::failover::Validator;
 use crate::serve::range::RequestedRange;
-use crate::serve::{invalidation, relay, sparse};
+use crate::serve::{refusal_invalidation, relay, sparse_range_bypass};
 
 /// Content headers copied from the upstream's response.
 const CONTENT_HEADERS: &[HeaderName] = &[
@@ -102,7 +102,7 @@ pub(crate) async fn serve_or_redirect(
     let mut get = GetRequest::new(url);
     get.headers = for_source(request.headers());
     if ranges == SparseRangePolicy::MayPass && !shared.without_ranges.has(&name_of(&get.url)) {
-        sparse::check(shared, wanted, || get.clone().into()).await?;
+        sparse_range_bypass::check(shared, wanted, || get.clone().into()).await?;
     }
     let wanted = wanted.without_suffix(None).ok_or(Bypass::Range)?;
     let is_private = has_login(&get.url, request.headers());
@@ -119,7 +119,7 @@ pub(crate) async fn serve_or_redirect(
             if can_be_shared(&answer, wanted)
                 && !varies_on_dropped(answer.headers(), request.headers(), &get) =>
         {
-            let told = (answer.headers().clone(), probe::length_of(&answer));
+            let told = (answer.headers().clone(), content_probe::length_of(&answer));
             if let Some(claim) = &claim {
                 claim.response().put(answer);
             }
@@ -210,7 +210,7 @@ async fn ask_or_serve_stale(
     let answer = first.answer.as_ref();
     let class = answer.map(|it| classify(it.status(), it.headers()));
     if class.is_ok_and(ResponseClass::is_refusal) {
-        Box::pin(invalidation::note(shared, get, is_private)).await;
+        Box::pin(refusal_invalidation::note(shared, get, is_private)).await;
     }
     if !is_private
         && let Some(response) =
@@ -429,7 +429,7 @@ fn can_be_shared(answer: &Response<Body>, wanted: RequestedRange) -> bool {
     );
     let is_dated = headers.contains_key(LAST_MODIFIED) && !is_for_one_user(headers);
     let has_name = strong_etag(headers).is_some() || is_dated;
-    let is_whole = wanted == RequestedRange::All && probe::length_of(answer).is_some();
+    let is_whole = wanted == RequestedRange::All && content_probe::length_of(answer).is_some();
     is_content && (has_name || is_whole) && !headers.contains_key(CONTENT_ENCODING)
 }
 

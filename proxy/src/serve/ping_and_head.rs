@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dfnode_content::catalogue::Catalogue;
 use dfnode_content::registry::stale_if_error::{self, AnsweredBy, HasAlternative};
-use dfnode_content::registry::{ContentPath, outage_notes, probe};
+use dfnode_content::registry::{ContentPath, content_probe, note_recording};
 use dfnode_content::upstream::redirect::FinalResponse;
 use dfnode_http::{Body, copy};
 use hyper::{Method, Request, Response};
@@ -40,14 +40,14 @@ pub(crate) async fn serve(
         let answered = shared.client.send(origin, again, None).await;
         answered.map(FinalResponse::first)
     };
-    let deadline = insists.then(probe::busy_deadline);
-    let asking = probe::ask(&shared.registries, origin, request, deadline, send);
+    let deadline = insists.then(content_probe::busy_deadline);
+    let asking = content_probe::ask(&shared.registries, origin, request, deadline, send);
     let answered = match Box::pin(asking).await {
         AnsweredBy::Registry(answered) => (*answered).map(|last| last.answer),
         AnsweredBy::Notes(content) => return stale_if_error::head_of(&content),
     };
     if let Some((path, answer)) = manifest.zip(answered.as_ref().ok())
-        && let Some(content) = probe::granted(answer, path)
+        && let Some(content) = content_probe::granted(answer, path)
     {
         shared
             .registries
@@ -56,7 +56,7 @@ pub(crate) async fn serve(
         Catalogue::of(&shared.node)
             .saw_manifest(origin, request, &content.digest, None, true)
             .await;
-        outage_notes::saw(&shared.registries, origin, request, Some(content));
+        note_recording::saw(&shared.registries, origin, request, Some(content));
     }
     shared.bypasses.add(&origin.authority, Bypass::NoContent);
     relay::respond(shared, answered, None)

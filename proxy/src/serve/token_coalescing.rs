@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dfnode_content::upstream::body;
-use dfnode_content::upstream::tokens::TokenResponse;
+use dfnode_content::upstream::token_requests::TokenResponse;
 use dfnode_http::Body;
 use hyper::{Method, Request, Response};
 use tokio::time::timeout;

@@ -1,9 +1,9 @@
 //! The hubs, stores and package servers whose clients share through the proxy.
 
+pub(crate) mod client_settings;
 pub(crate) mod own_address;
 pub(crate) mod packages;
 mod server_url;
-pub(crate) mod view;
 
 use dfnode_api::policy::Server;
 use dfnode_node::outbound::HostPattern;

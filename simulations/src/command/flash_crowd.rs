@@ -90,7 +90,7 @@ pub(crate) struct FlashCrowdArgs {
     #[arg(long)]
     log: bool,
     /// Write SVG and PNG plots of finish times and block distribution to this directory.
-    #[arg(long, value_parser = super::plot::parse)]
+    #[arg(long, value_parser = super::plot_option::parse)]
     plot: Option<PathBuf>,
     /// Print one JSON object.
     #[arg(long)]

@@ -7,7 +7,7 @@ use dfnode_simulations::{CrowdRun, Report, check_invariants, run_with_progress};
 use serde::Serialize;
 
 use super::progress::Line;
-use super::seeds;
+use super::seed_range;
 use super::shared_options::ScenarioOptions;
 
 /// Measure how time, source load and control traffic scale with the size of a flash crowd.
@@ -19,10 +19,10 @@ pub(crate) struct GrowthArgs {
     #[command(flatten)]
     setting: ScenarioOptions,
     /// Inclusive range of seeds, such as 1..3. Every size runs once per seed.
-    #[arg(long, default_value = "1..3", value_parser = seeds::parse)]
+    #[arg(long, default_value = "1..3", value_parser = seed_range::parse)]
     seeds: Range<u64>,
     /// Write SVG and PNG plots to this directory: time, copies, control traffic and the largest crowd's finish times.
-    #[arg(long, value_parser = super::plot::parse)]
+    #[arg(long, value_parser = super::plot_option::parse)]
     plot: Option<PathBuf>,
     /// Print one JSON object.
     #[arg(long)]

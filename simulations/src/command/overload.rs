@@ -6,13 +6,13 @@ use std::sync::{Mutex, mpsc};
 
 use dfnode_simulations::{CheckedFigure, Overload};
 
-use super::{rollout, seeds};
+use super::{rollout, seed_range};
 
 /// Check that slow processors and links cost a rollout only time.
 #[derive(clap::Args)]
 pub(crate) struct OverloadArgs {
     /// The seeds, such as 1..20 (both included).
-    #[arg(long, default_value = "1..1000", value_parser = seeds::parse)]
+    #[arg(long, default_value = "1..1000", value_parser = seed_range::parse)]
     seeds: Range<u64>,
     /// Show both runs of this seed in detail.
     #[arg(long, conflicts_with = "seeds")]

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use anyhow::Context as _;
 use dfnode_simulations::{Case, Report, catalogue, run};
 
-use super::{seeds, table};
+use super::{seed_range, table};
 
 /// Run one scenario of the catalogue.
 #[derive(clap::Args)]
@@ -61,7 +61,7 @@ impl RunCaseArgs {
 #[derive(clap::Args)]
 pub(crate) struct SweepArgs {
     /// The seeds, such as 1..20 (both included).
-    #[arg(long, default_value = "1..20", value_parser = seeds::parse)]
+    #[arg(long, default_value = "1..20", value_parser = seed_range::parse)]
     seeds: Range<u64>,
     /// Only scenarios whose name contains this.
     #[arg(long, default_value = "")]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::host::{Host, Process};
 use super::store::Store;
 use super::{Cluster, Event, LATENCY};
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// The first nodes start within this time.
 const BOOTSTRAP: Duration = Duration::from_secs(30);

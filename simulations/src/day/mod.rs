@@ -35,7 +35,7 @@ use self::host::{Host, Process};
 pub use self::plan::{DayParams, DayProgress, DayReport, Snapshot};
 use self::tasks::{DayTotals, PlannedTask};
 use crate::event_queue::EventQueue;
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// Time for the cluster to form before the first task.
 ///

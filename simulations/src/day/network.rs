@@ -8,7 +8,7 @@ use dfnode_tracker::{LinkState, MemberChange, Message, wire};
 use ed25519_dalek::Signer as _;
 
 use super::{Cluster, Event, GOSSIP_LOSS, LATENCY};
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// A link that is idle for this long is closed.
 const LINK_IDLE: Duration = Duration::from_mins(2);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dfnode_tracker::{BlockIndex, BlockSet, Meta, SignedBatch, TaskId};
 
-use super::super::world::micros;
+use super::super::flash_crowd::micros;
 
 /// The stored state of one task.
 #[derive(Debug)]

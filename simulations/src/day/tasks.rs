@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_tracker::{BlockIndex, Layout, Part, TaskId};
 
 use super::{Cluster, Event};
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// The smallest and the largest file.
 const FILE_BYTES: (u64, u64) = (4_000, 32_000_000);

@@ -1,8 +1,8 @@
 use std::path::Path;
 
 use super::{CrowdRun, PlotError, plot_crowd, plot_growth};
+use crate::flash_crowd::run;
 use crate::scenario::Scenario;
-use crate::world::run;
 
 fn small(nodes: usize, samples: bool) -> CrowdRun {
     let scenario = Scenario {

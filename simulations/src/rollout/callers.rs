@@ -9,7 +9,7 @@ use dfnode_tracker::{
 };
 
 use super::{Input, RolloutParams, World, numbered_id};
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 pub(super) struct File {
     pub(super) task: TaskId,

@@ -47,7 +47,7 @@ use self::transfers::UploadKey;
 use self::zones::Trunk;
 pub use self::zones::ZoneLayout;
 use crate::event_queue::EventQueue;
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// Gossip declares a stopped process down after this long.
 const DETECTION_MICROS: u64 = 10_000_000;

@@ -8,7 +8,7 @@ use super::network::Payload;
 use super::processor::cost;
 use super::streams::{Block, FIRST_WINDOW};
 use super::{Event, Input, World, file_of};
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// How often a read that yields looks whether it may go on.
 const PACE_MICROS: u64 = 5000;

@@ -6,7 +6,7 @@ use dfnode_gossip::Zone;
 
 use super::World;
 use super::link_queues::{Port, SlowPeriod};
-use crate::world::micros;
+use crate::flash_crowd::micros;
 
 /// The hosts are dealt out to zones in turn. A trunk joins each zone to the others and to the source.
 #[derive(Debug, Clone, Copy)]

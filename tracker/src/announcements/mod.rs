@@ -19,7 +19,7 @@ use self::budget::Budget;
 pub(crate) use self::budget::MIN_ANNOUNCED_BYTES;
 use crate::file::ids::TaskId;
 use crate::output::Output;
-use crate::protocol::event_bodies::{FileLengthEvent, Progress};
+use crate::protocol::gossip_events::{FileLengthEvent, Progress};
 use crate::rng::Rng;
 
 /// Maximum number of files that a node announces, with up to four events each. That is half of what gossip keeps per origin.

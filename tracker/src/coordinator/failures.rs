@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failure_streak::FailureStreak;
 use super::leases::{LEASE_TIMEOUT, OpenLease, SPREAD_TIMEOUT, SourceLimits};
+use super::source_failure_streak::FailureStreak;
 use super::table::{MAX_REGISTRANTS, Role, Table};
 use crate::context::Context;
 use crate::file::meta::SourceFailure;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failure_streak::FailureStreak;
 use super::leases::{OpenLease, SourceLimits, lease_start};
 use super::registrants::Registrant;
+use super::source_failure_streak::FailureStreak;
 use super::table::{Role, Table};
 use crate::context::Context;
 use crate::file::block_set::BlockSet;

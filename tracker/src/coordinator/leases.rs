@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use dfnode_gossip::{Now, PeerId};
 
-use super::failure_streak::FailureStreak;
 use super::registrants::Registrant;
 use super::slow_readers::{LatestRate, Rates};
+use super::source_failure_streak::FailureStreak;
 use crate::file::block_set::BlockSet;
 use crate::file::meta::{Meta, SourceFailure};
 use crate::file::version_rule::SourceKnowledge;

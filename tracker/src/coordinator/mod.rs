@@ -6,7 +6,6 @@
 
 mod capacity;
 mod failover;
-mod failure_streak;
 mod failures;
 mod held_blocks;
 mod holder_search;
@@ -19,10 +18,11 @@ mod overlaps;
 mod peer_selection;
 mod race_admission;
 mod race_history;
-mod rate_limits;
+mod rate_limited_readers;
 mod registrants;
 mod relay_tree;
 mod slow_readers;
+mod source_failure_streak;
 mod table;
 mod table_replication;
 mod tables;

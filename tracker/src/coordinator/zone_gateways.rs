@@ -371,7 +371,7 @@ impl Table {
     }
 
     /// Whether `peer` may be leased blocks. If any gateway can read, only gateways and registrants that want parts
-    /// qualify. A registrant with a low [rate limit](super::rate_limits) does not, nor a background one that
+    /// qualify. A registrant with a low [rate limit](super::rate_limited_readers) does not, nor a background one that
     /// can leave the reading to a foreground one.
     pub(super) fn is_reader(&self, peer: &PeerId) -> bool {
         let known = self.registrants.get(peer);

@@ -2,6 +2,6 @@
 
 pub(crate) mod block_set_encoding;
 pub(crate) mod confirmation;
-pub(crate) mod event_bodies;
+pub(crate) mod gossip_events;
 pub(crate) mod message;
 pub(crate) mod rate_limit;

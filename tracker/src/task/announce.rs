@@ -4,7 +4,7 @@ use super::Task;
 use super::plain_data::AnnouncementState;
 use crate::announcements::{Announcement, MIN_ANNOUNCED_BYTES};
 use crate::context::Context;
-use crate::protocol::event_bodies::{FileLengthEvent, Progress};
+use crate::protocol::gossip_events::{FileLengthEvent, Progress};
 
 impl AnnouncementState {
     pub(super) const fn appoint_if(&mut self, is_chosen: bool) {

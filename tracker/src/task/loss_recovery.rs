@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use super::Task;
-use super::version_access::MAX_RESTARTS;
+use super::version_authorization::MAX_RESTARTS;
 use crate::back_to_source::budget::BackToSourceReason;
 use crate::context::Context;
 use crate::file::block_set::BlockSet;

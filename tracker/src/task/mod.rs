@@ -16,8 +16,8 @@ mod reads;
 mod reports;
 mod small_file;
 mod source_race;
-mod unshared_blocks;
-mod version_access;
+mod unspread_blocks;
+mod version_authorization;
 mod zone_judge;
 mod zone_race;
 
@@ -32,7 +32,7 @@ pub(crate) use self::plain_data::ClaimState;
 use self::plain_data::{
     AnnouncementState, DownloadPace, LossDetection, SmallFileRequest, UnregisteredDownload,
 };
-use self::unshared_blocks::UnspreadBlocks;
+use self::unspread_blocks::UnspreadBlocks;
 use crate::compact::free_unused;
 use crate::context::Context;
 use crate::file::ids::{BlockDigest, BlockIndex, TaskId, VersionId};

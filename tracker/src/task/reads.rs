@@ -4,7 +4,7 @@ use dfnode_gossip::Now;
 
 use super::Task;
 use super::confirmations::is_outage;
-use super::version_access::MAX_RESTARTS;
+use super::version_authorization::MAX_RESTARTS;
 use crate::context::Context;
 use crate::file::block_set::BlockSet;
 use crate::file::ids::{BlockDigest, BlockIndex};

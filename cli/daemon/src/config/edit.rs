@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use dfnode_gossip::Zone;
 use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
 
-use super::cluster::{check, check_level, read_value};
+use super::cluster_wide::{check, check_level, read_value};
 use super::parse::parse;
 use super::warnings;
 use crate::settings::{NodeArgs, keys};

@@ -9,7 +9,7 @@ use crate::config_formats::{self, strings};
 use crate::finding::Finding;
 use crate::hosts_file::{UnservedReason, is_plain_http, is_registry, server_name};
 use crate::plan::AffectedPulls;
-use crate::registry_certificates;
+use crate::registry_ca_import;
 
 impl Planner<'_> {
     /// Adds the node to `registry.mirrors`, where `config_path` cannot be used.
@@ -109,13 +109,7 @@ impl Planner<'_> {
             } else if let Some(authority) = file("ca_file") {
                 let (server, files) = (server_name(registry), [authority.into()]);
                 let plan = &mut self.plan;
-                registry_certificates::share(
-                    self.context,
-                    plan,
-                    registry,
-                    server.as_deref(),
-                    &files,
-                );
+                registry_ca_import::share(self.context, plan, registry, server.as_deref(), &files);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use toml_edit::{Array, Item, Key, Value};
 
 use super::entry::ServerEntry;
-use super::route::MirrorChain;
+use super::mirror_chain::MirrorChain;
 use crate::config_formats::entries;
 
 /// Names the mirrors that the node reads through.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
 use dfnode_base::ambient::seed;
-use dfnode_base::descriptor::is_on_fuse;
+use dfnode_base::untrusted_fd::is_on_fuse;
 use dfnode_cluster::shares::{OfferBatch, OfferFile, OfferFileReply, SharedPart};
 use dfnode_content::share::{FileOrPack, List, PartSource, Tree, open_file};
 use dfnode_node::control::Client;

@@ -10,8 +10,8 @@ use dfnode_cluster::shares::{
 };
 use dfnode_content::image::{DOCKER_HUB, ImageName};
 use dfnode_content::share::List;
-use dfnode_source::image_names::IMAGE_REGISTRY;
 use dfnode_source::share::{DigestAddress, Name, Target};
+use dfnode_source::shared_image_names::IMAGE_REGISTRY;
 use dfnode_view::counted;
 
 use super::ENDED;

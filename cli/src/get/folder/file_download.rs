@@ -14,7 +14,7 @@ use dfnode_node::get::{Fetch, SourcePolicy};
 use dfnode_node::ops::RenewHubAccess;
 use dfnode_tracker::TaskId;
 
-use super::listed_files;
+use super::listing_comparison;
 use super::plan::{Item, Plan, lasting_name};
 use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
@@ -208,7 +208,7 @@ impl<'a> ListedItem<'a> {
         }
         // If the source is down and the file is known to be empty, create it without waiting for the source.
         if plan.unconfirmed.contains(&item.base)
-            && listed_files::make_empty(destination, entry, plan.is_bound(item))
+            && listing_comparison::make_empty(destination, entry, plan.is_bound(item))
         {
             return Ok(());
         }
@@ -218,7 +218,8 @@ impl<'a> ListedItem<'a> {
         session.keep = Some(UpToDateCheck {
             is_stamped: true,
             needs_probe: !self.is_validated && !item.is_pinned,
-            entry: (!item.is_pinned && listed_files::binds_length(entry)).then(|| entry.clone()),
+            entry: (!item.is_pinned && listing_comparison::binds_length(entry))
+                .then(|| entry.clone()),
             expected: version.filter(|_| self.is_validated),
             pinned: version.filter(|_| item.is_pinned),
             ..UpToDateCheck::new(destination.clone(), self.name, is_wrong)
@@ -227,7 +228,7 @@ impl<'a> ListedItem<'a> {
         let running = session.run_in_turn(output, &mut wanted, destination, entry.length);
         match running.await {
             Ok(_) => Ok(()),
-            Err(failure) => listed_files::make_if_empty(destination, entry, failure),
+            Err(failure) => listing_comparison::make_if_empty(destination, entry, failure),
         }
     }
 }

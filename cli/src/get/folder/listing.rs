@@ -2,7 +2,7 @@
 
 use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::{Selection, SourceAccessor, file_urls};
+use dfnode_content::{Selection, SourceAccessor, file_scheme};
 use dfnode_node::get::{Fetch, GetError};
 use dfnode_node::ops::{InspectFile, Inspection, ListFolder, Page, ResolveStale, StaleResolution};
 use dfnode_source::caller_source::FILE_SCHEME;
@@ -94,7 +94,7 @@ impl FolderLister<'_> {
     async fn local_page(&mut self, url: Url) -> Result<Page, ExitError> {
         let top = self.base.url.clone();
         let list = move || {
-            let listed = file_urls::real_path(&top).and_then(|top| file_urls::list(&url, &top));
+            let listed = file_scheme::real_path(&top).and_then(|top| file_scheme::list(&url, &top));
             listed.map_err(|error| unreadable(error, &url))
         };
         let (page, left_out) = spawn_blocking(list).await??;

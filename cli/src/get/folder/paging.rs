@@ -12,7 +12,7 @@ use dfnode_content::safe_output_path::Destination;
 use dfnode_node::get::GetError;
 use futures::FutureExt as _;
 
-use super::listed_files::{MERGED, folded};
+use super::listing_comparison::{MERGED, folded};
 use super::plan::Plan;
 use crate::exit::ExitError;
 use crate::get::context::CommandContext;

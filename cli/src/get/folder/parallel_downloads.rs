@@ -18,7 +18,7 @@ use url::Url;
 use super::file_download::fetch;
 use super::paging::RemainingPages;
 use super::plan::{self, Plan};
-use super::{dry_run, listed_files, progress_report, unlisted_files};
+use super::{dry_run, listing_comparison, progress_to_node, unlisted_files};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, ExitError};
 use crate::get::context::{CommandContext, options};
@@ -222,7 +222,7 @@ async fn run(
         .folder
         .parallel
         .map_or(FILES_AT_ONCE, |count| count.get().into());
-    let beginning = Box::pin(progress_report::begin(shared, &mut plan));
+    let beginning = Box::pin(progress_to_node::begin(shared, &mut plan));
     shared.stop.run_until_cancelled(beginning).await;
     let batch = BatchContext {
         shared,
@@ -236,9 +236,9 @@ async fn run(
     tokio::select! {
         biased;
         downloaded = Box::pin(downloading) => downloaded?,
-        never = Box::pin(progress_report::keep_reporting(shared)) => match never {},
+        never = Box::pin(progress_to_node::keep_reporting(shared)) => match never {},
     }
-    let ending = Box::pin(progress_report::report(shared, true));
+    let ending = Box::pin(progress_to_node::report(shared, true));
     shared.stop.run_until_cancelled(ending).await;
     if let Some(rest) =
         rest.filter(|it| it.may_have_unlisted() && !shared.is_quiet && tally.missing.is_empty())
@@ -360,9 +360,9 @@ impl BatchTotals {
             tidied = tidying.await.ok_or_else(interrupted)?;
             let is_last = rest.as_ref().is_none_or(RemainingPages::has_ended);
             self.is_listing = !is_last;
-            progress_report::add_round(shared, plan);
+            progress_to_node::add_round(shared, plan);
             if is_last {
-                progress_report::end_listing(shared);
+                progress_to_node::end_listing(shared);
             }
             let lengths = plan.items.values().map(|item| item.entry.length);
             let total: Option<u64> = lengths.chain([Some(self.total.bytes())]).sum();
@@ -468,11 +468,11 @@ impl BatchTotals {
             self.total.add(&report);
             let note = report.note().filter(|_| self.notes.len() < MAX_NAMED);
             self.notes.extend(note.map(str::to_owned));
-            progress_report::add_file(shared, &plan.items[path], &report);
+            progress_to_node::add_file(shared, &plan.items[path], &report);
             progress.show_count(self.files, self.planned, self.is_listing);
         }
-        for path in listed_files::merged(plan.items.keys()) {
-            let failure = ExitError::from(anyhow!(listed_files::MERGED));
+        for path in listing_comparison::merged(plan.items.keys()) {
+            let failure = ExitError::from(anyhow!(listing_comparison::MERGED));
             self.print(&Report::failed(&plan.items[path].entry.url, path, &failure))?;
             self.missing.push((path.clone(), failure));
         }

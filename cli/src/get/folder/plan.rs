@@ -13,13 +13,13 @@ use dfnode_content::{
 use dfnode_node::get::Fetch;
 use dfnode_node::ops::{Entry, StaleResolution};
 use dfnode_source::hubs::HubPath;
-use dfnode_source::{Redacted, file_names, is_web};
+use dfnode_source::{Redacted, file_name_encoding, is_web};
 use dfnode_tracker::{Selector, TaskId};
 use url::Url;
 
 use super::listing::FolderLister;
 use super::paging::RemainingPages;
-use super::{hub_tree, listed_files};
+use super::{hub_cache_index, listing_comparison};
 use crate::args::{GetArgs, GetOptions};
 use crate::exit::{Exit, ExitError};
 use crate::get::context::CommandContext;
@@ -246,7 +246,7 @@ impl Plan {
             let (base, snapshot) = &self.bases[item.base];
             if let Some(snapshot) = snapshot {
                 match snapshot.differing_ref() {
-                    Some(path) => return Err(listed_files::not_overwritten(&path, meaning)),
+                    Some(path) => return Err(listing_comparison::not_overwritten(&path, meaning)),
                     None => continue,
                 }
             }
@@ -254,14 +254,14 @@ impl Plan {
             let name = lasting_name(&moved(base, entry.url.clone()), item.is_pinned);
             let differs = match entry.version() {
                 Some(version) if download_stamp::has(path, name, version) => false,
-                _ if item.is_pinned => listed_files::differs(path, entry).await,
+                _ if item.is_pinned => listing_comparison::differs(path, entry).await,
                 Some(_) if entry.length != Some(0) => path.is_file(),
                 Some(_) | None => path
                     .metadata()
                     .is_ok_and(|found| entry.length.is_some_and(|it| it != found.len())),
             };
             if differs {
-                return Err(listed_files::not_overwritten(path, meaning));
+                return Err(listing_comparison::not_overwritten(path, meaning));
             }
         }
         Ok(())
@@ -306,7 +306,7 @@ impl Plan {
         }
         self.listed.push((self.bases.len(), base.clone()));
         for File { path, entry, .. } in contents.files {
-            let path = file_names::on_disk(&path, &entry.url);
+            let path = file_name_encoding::on_disk(&path, &entry.url);
             let listed = path.components().count();
             let (path, chosen) = (folder.path.join(path), folder.chosen + listed);
             self.add(
@@ -419,7 +419,8 @@ impl Plan {
                 let path = format!("{}{}", place.path, it.path);
                 !snapshot.folder().join(path).exists()
             });
-            let writing = hub_tree::write(shared, &snapshot, &folder, all, is_part, adds_files);
+            let writing =
+                hub_cache_index::write(shared, &snapshot, &folder, all, is_part, adds_files);
             Box::pin(writing).await?;
         }
         for File { path, entry, .. } in contents.files {

@@ -14,7 +14,7 @@ use dfnode_daemon::node_config::{
     apply_live, is_folder_in_use, is_folder_unusable, make_folder, node_config, parent_config,
     start_options, start_proxy_at,
 };
-use dfnode_daemon::worker_threads::NodeRuntime;
+use dfnode_daemon::node_runtime::NodeRuntime;
 use dfnode_node::disk::is_full;
 use dfnode_node::get::Role;
 use dfnode_node::parent::{ParentConfig, is_about_a_parent};
@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::rendezvous::{self, START_SPREAD};
+use super::multi_host_rendezvous::{self, START_SPREAD};
 use crate::args::EmbeddedArgs;
 use crate::config::{SettingOrigin, Settings, fallback_folders};
 use crate::exit::{Exit, ExitError};
@@ -118,7 +118,7 @@ impl EmbeddedConfig {
                 let why = format!("downloading without peers: {:#}", failure.error);
                 (Membership::Alone, Some(why))
             }
-            Ok(Membership::Alone) if rendezvous::first_slurm_host().is_some() => {
+            Ok(Membership::Alone) if multi_host_rendezvous::first_slurm_host().is_some() => {
                 (Membership::Alone, Some(ALONE_IN_STEP.to_owned()))
             }
             found => (found?, None),
@@ -128,7 +128,9 @@ impl EmbeddedConfig {
             && values.join_file.is_none()
             && !matches!(membership, Membership::Alone)
         {
-            values.join.extend(rendezvous::first_slurm_host());
+            values
+                .join
+                .extend(multi_host_rendezvous::first_slurm_host());
         }
         // The token may be readable only for the service.
         let parents = parent_config(&settings).map_err(|failure| {
@@ -173,12 +175,12 @@ impl EmbeddedNode {
         let may_move = settings.values.data.is_none() && !settings.values.join.is_empty();
         // A job's hosts go to other users afterwards, so its cache must not stay in a home folder.
         if may_move
-            && rendezvous::first_slurm_host().is_some()
+            && multi_host_rendezvous::first_slurm_host().is_some()
             && let Some(started) = Self::start_in_fallback(plan, None, true).await
         {
             return started;
         }
-        let why = if may_move && rendezvous::is_on_network(&settings.data) {
+        let why = if may_move && multi_host_rendezvous::is_on_network(&settings.data) {
             let folder = settings.data.display();
             anyhow::anyhow!("{folder} is on a network file system; name a local folder with --data")
                 .into()
@@ -239,8 +241,8 @@ impl EmbeddedNode {
                 EmbeddedError::Failed(failure)
             }
         })?;
-        let places = Box::pin(rendezvous::places(&mut settings)).await;
-        let own_port = rendezvous::own_port(&places);
+        let places = Box::pin(multi_host_rendezvous::places(&mut settings)).await;
+        let own_port = multi_host_rendezvous::own_port(&places);
         let mut config = node_config(&settings, plan.membership.clone(), Role::Embedded)?;
         if let Some(port) = own_port.filter(|_| settings.values.listen.is_none()) {
             config.listen.set_port(port);

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
-use dfnode_source::file_names;
+use dfnode_source::file_name_encoding;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -44,7 +44,7 @@ pub(in crate::get) fn tell_if_cut(url: &Url) {
 
 fn last_name(url: &Url) -> Vec<u8> {
     let last = url.path_segments().and_then(|mut parts| parts.next_back());
-    file_names::of_segment(last.unwrap_or_default())
+    file_name_encoding::of_segment(last.unwrap_or_default())
 }
 
 /// The name for the folder at `url`: the last segment of its path, or else its host or bucket.

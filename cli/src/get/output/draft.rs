@@ -24,7 +24,7 @@ use super::hidden_temp_files::{self, HiddenName};
 use super::in_place_file::InPlaceFileGuard;
 use super::interrupted_draft::InterruptedDraft;
 use super::overwrite_check;
-use super::pipe_reader::{PipeFromNode, ended_early};
+use super::pipe_from_node::{PipeFromNode, ended_early};
 use super::writeback::Writeback;
 
 /// Preallocation does not pay off for a new file below this size.

@@ -11,7 +11,7 @@ use dfnode_tracker::VersionId;
 use tokio_util::sync::CancellationToken;
 
 use super::common::check;
-use super::pipe_reader::{PipeFromNode, ended_early};
+use super::pipe_from_node::{PipeFromNode, ended_early};
 
 /// Bytes written at a time.
 const BUFFER_BYTES: usize = 256 * 1024;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_content::file_urls;
+use dfnode_content::file_scheme;
 use dfnode_credentials::{Login, LookupContext, Options};
 use dfnode_node::get::{Auth, Fetch, GetError, Role, SourcePolicy};
 use dfnode_node::ops::{ShowReason, ShowUpstreamHub};
@@ -136,7 +136,7 @@ impl RequestPreparer {
             }
         } else if url.scheme() == FILE_SCHEME {
             let (file, real) =
-                spawn_blocking(move || file_urls::open(&url).map_err(|it| unreadable(it, &url)))
+                spawn_blocking(move || file_scheme::open(&url).map_err(|it| unreadable(it, &url)))
                     .await??;
             opened.request.url = real;
             opened.request = opened

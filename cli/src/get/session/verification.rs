@@ -11,7 +11,7 @@ use dfnode_source::hubs::{HubPath, is_hash};
 use super::{AttemptFailure, Session};
 use crate::checksum::Checksum;
 use crate::exit::{Exit, ExitError};
-use crate::get::folder::{listed_files, listing};
+use crate::get::folder::{listing, listing_comparison};
 use crate::get::output::{Output, is_stdout};
 use crate::interrupt::interrupted;
 use crate::print;
@@ -39,7 +39,7 @@ impl Session<'_> {
             return Err(AttemptFailure::Outdated);
         }
         let checking =
-            listed_files::check_change(self.shared, self.request.clone(), &entry, summary);
+            listing_comparison::check_change(self.shared, self.request.clone(), &entry, summary);
         let checked = self.stop.run_until_cancelled(checking).await;
         checked
             .unwrap_or_else(|| Err(interrupted()))
@@ -71,9 +71,9 @@ impl Session<'_> {
         if let (Some(path), [entry], true) = (path, &page.entries[..], meaning.may_be_outdated)
             && !is_stdout(&path)
             && self.request.range.is_none()
-            && listed_files::differs(&path, entry).await
+            && listing_comparison::differs(&path, entry).await
         {
-            return Err(AttemptFailure::Failed(listed_files::not_overwritten(
+            return Err(AttemptFailure::Failed(listing_comparison::not_overwritten(
                 &path, &meaning,
             )));
         }

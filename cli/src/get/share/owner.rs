@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use dfnode_base::{private_file, text};
+use dfnode_base::{private_file, text_encoding};
 use dfnode_cluster::shares::ShareOwner;
 use dfnode_content::share::open_file;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ fn read(path: &Path) -> io::Result<Option<SavedOwner>> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&file.metadata()?.uid()) {
         return Err(io::Error::other("it belongs to another user"));
     }
-    let bytes = text::read_bytes(file, MAX_FILE_BYTES)?;
+    let bytes = text_encoding::read_bytes(file, MAX_FILE_BYTES)?;
     Ok(Some(serde_json::from_slice(&bytes)?))
 }
 

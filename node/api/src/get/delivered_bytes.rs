@@ -7,9 +7,9 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dfnode_base::budget::chunk_bytes;
 use dfnode_base::buffers::Buffer;
 use dfnode_base::disk::read_resident;
+use dfnode_base::memory_budget::chunk_bytes;
 use dfnode_store::whole_digest::Hasher;
 use tokio::task::{spawn_blocking, yield_now};
 

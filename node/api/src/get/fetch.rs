@@ -1,9 +1,9 @@
 //! The typed request for a download, with the options that a caller sets. The modules below hold what the node adds.
 
-mod caller_source;
-mod node_state;
 mod packing;
+mod prepared_request;
 mod purpose;
+mod supplied_source;
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -17,9 +17,9 @@ use dfnode_tracker::{TaskId, VersionId};
 use serde::{Deserialize, Serialize};
 use url::{Position, Url};
 
-use self::caller_source::SuppliedSource;
 use self::packing::RequestedPack;
 use self::purpose::{OutputDraftSupport, ProxyClient};
+use self::supplied_source::SuppliedSource;
 use super::{Claim, GetRequest, SourcePolicy};
 use crate::access::task_of;
 

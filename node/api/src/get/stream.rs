@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dfnode_base::budget::BudgetShare;
+use dfnode_base::memory_budget::BudgetShare;
 use dfnode_store::whole_digest::Hasher;
 use dfnode_tracker::{Digest, TaskId, VersionId, WaitReason};
 use tokio::task::{JoinHandle, spawn_blocking};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use dfnode_base::redact;
-use dfnode_base::{text, trusted_path};
+use dfnode_base::{text_encoding, trusted_path};
 use dfnode_http::crypto_provider;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -53,7 +53,8 @@ fn times_of(paths: &[PathBuf; 2]) -> Times {
 
 fn load([certificate, key]: &[PathBuf; 2]) -> Result<Arc<CertifiedKey>, String> {
     let read = |path: &PathBuf| {
-        let text = trusted_path::open(path).and_then(|file| text::read(file, MAX_FILE_BYTES));
+        let text =
+            trusted_path::open(path).and_then(|file| text_encoding::read(file, MAX_FILE_BYTES));
         text.map_err(|error| format!("cannot read {}: {error}", redact::file_name(path)))
     };
     let chain: Result<Vec<_>, _> =

@@ -4,7 +4,7 @@ use dfnode_api::policy::{block_rule, web_urls};
 use dfnode_content::Target;
 use dfnode_content::image::ImageName;
 use dfnode_source::hubs::is_hash;
-use dfnode_source::image_names::shown;
+use dfnode_source::shared_image_names::shown;
 use dfnode_tracker::Digest;
 
 use crate::entries::block::at_source;

@@ -10,13 +10,13 @@ use dfnode_content::Target;
 use dfnode_content::image::{ImageReader, RegistryLogin};
 use dfnode_node::ops::HostReply;
 use dfnode_record::{Entry, MAX_VALUE_BYTES};
-use dfnode_source::image_names::shown;
+use dfnode_source::shared_image_names::shown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::block_scope::Scope;
-use super::member_commands;
+use super::members_and_daemon;
 use super::removal::with_owner;
 use super::removal_fanout::{self, HostRemoval, ObeyEntry};
 use crate::command_author::Actor;
@@ -184,7 +184,7 @@ pub(super) async fn make(
     let report = HostRemoval::all(
         &replies,
         |it| &it.removed,
-        &member_commands::all(&record),
+        &members_and_daemon::all(&record),
         TOO_OLD,
     );
     let hint = scope

@@ -1,14 +1,14 @@
 //! The cluster's rows of the node's table of operations. The control socket, the HTTP API, its `OpenAPI` description and
 //! the console's types follow from them.
 
-pub mod access;
 mod block_scope;
 pub mod blocks;
 pub mod desired_state;
 mod handlers;
-pub mod member_commands;
+pub mod members_and_daemon;
 pub mod removal;
 pub mod removal_fanout;
+pub mod roles;
 mod setting_rollout;
 pub mod settings;
 pub mod view;
@@ -28,13 +28,13 @@ use dfnode_view::problems::Problem;
 use dfnode_view::replies::{ContentList, DownloadList, Explained, HostList, Overview};
 use serde_json::Value;
 
-use self::access::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, RevokeRole};
 use self::blocks::{AddBlock, BlockChange, BlockView, ListBlocks, RemoveBlock};
 use self::desired_state::{Applied, Apply, StartWishedPin};
 pub use self::handlers::WithKey;
-use self::member_commands::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
+use self::members_and_daemon::{HostView, ListHosts, ReadAudit, Reload, RunCheckup, Stop};
 use self::removal::{ObeyRemoval, RemoveFile, RemoveFromLocalCache, RemovedHere};
 use self::removal_fanout::ObeyEntry;
+use self::roles::{Adopt, GrantRole, Granted, KeyView, ListRoles, Resigned, RevokeRole};
 use self::setting_rollout::{HostEffect, ObeySetting};
 use self::settings::{ListSettings, SetSetting, SettingChange, SettingView, UnsetSetting};
 use self::view::{
@@ -88,23 +88,23 @@ dfnode_node::operations! {
         "set-setting":    WithKey<SetSetting>      => Reply<SettingChange>,     OperatorRole, settings::set,   PUT "/api/v1/settings/{key}";
         "unset-setting":  WithKey<UnsetSetting>    => Reply<Written>,           OperatorRole, settings::unset, DELETE "/api/v1/settings/{key}";
         "list-settings":  WithKey<ListSettings>    => Reply<Vec<SettingView>>,  Use,          settings::list,  GET "/api/v1/settings";
-        "grant-role":     WithKey<GrantRole>       => Reply<Granted>,           AdminRole,    access::grant,   POST "/api/v1/roles";
-        "list-roles":     WithKey<ListRoles>       => Reply<Vec<KeyView>>,      ViewerRole,   access::list,    GET "/api/v1/roles";
-        "revoke-role":    WithKey<RevokeRole>      => Reply<Resigned>,          AdminRole,    access::revoke,  POST "/api/v1/roles/{name}/revoke";
-        "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    access::adopt,   POST "/api/v1/adopt";
+        "grant-role":     WithKey<GrantRole>       => Reply<Granted>,           AdminRole,    roles::grant,   POST "/api/v1/roles";
+        "list-roles":     WithKey<ListRoles>       => Reply<Vec<KeyView>>,      ViewerRole,   roles::list,    GET "/api/v1/roles";
+        "revoke-role":    WithKey<RevokeRole>      => Reply<Resigned>,          AdminRole,    roles::revoke,  POST "/api/v1/roles/{name}/revoke";
+        "adopt":          WithKey<Adopt>           => Reply<Resigned>,          AdminRole,    roles::adopt,   POST "/api/v1/adopt";
         "apply":          WithKey<Apply>           => Reply<Applied>,           ViewerRole,   desired_state::apply;
         "apply-pin":      WithKey<StartWishedPin>  => Reply<JobView>,           OperatorRole, desired_state::start_pin;
-        "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   member_commands::audit,     GET "/api/v1/audit";
-        "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          member_commands::list,      GET "/api/v1/hosts";
+        "read-audit":     WithKey<ReadAudit>       => Reply<Vec<AuditLine>>,    ViewerRole,   members_and_daemon::audit,     GET "/api/v1/audit";
+        "list-hosts":     WithKey<ListHosts>       => Reply<Vec<HostView>>,     Use,          members_and_daemon::list,      GET "/api/v1/hosts";
         "list-problems":  WithKey<ListProblems>    => Reply<Vec<Problem>>,      View,         view::problems;
         "view-cluster":   WithKey<ShowCluster>     => Reply<Overview>,          View,         view::overview,  GET "/api/v1/cluster";
         "view-hosts":     WithKey<FindHosts>       => Reply<HostList>,          View,         view::hosts,     GET "/api/v1/cluster/hosts";
         "view-content":   WithKey<FindContent>     => Reply<ContentList>,       View,         view::content,   GET "/api/v1/cluster/content";
         "view-downloads": WithKey<FindDownloads>   => Reply<DownloadList>,      View,         view::downloads, GET "/api/v1/cluster/downloads";
         "view-download":  WithKey<ExplainDownload> => Reply<Explained>,         View,         view::explain,   GET "/api/v1/cluster/downloads/{name}";
-        "run-checkup":    WithKey<RunCheckup>      => Reply<Value>,             ViewerRole,   member_commands::checkup,   POST "/api/v1/checkup";
-        "reload-host":    WithKey<Reload>          => Reply<Value>,             AdminRole,    member_commands::reload,    POST "/api/v1/reload";
-        "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    member_commands::stop,      POST "/api/v1/stop";
+        "run-checkup":    WithKey<RunCheckup>      => Reply<Value>,             ViewerRole,   members_and_daemon::checkup,   POST "/api/v1/checkup";
+        "reload-host":    WithKey<Reload>          => Reply<Value>,             AdminRole,    members_and_daemon::reload,    POST "/api/v1/reload";
+        "stop-host":      WithKey<Stop>            => Reply<Value>,             AdminRole,    members_and_daemon::stop,      POST "/api/v1/stop";
     }
     handlers::without_key {
         "offer-file":   OfferFile[file] => OfferFileReply,         Use,    shares::offer_file;

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use url::Url;
 
-use super::member_commands;
+use super::members_and_daemon;
 use super::removal_fanout::{self, HostRemoval, ObeyEntry};
 use crate::command_author::Actor;
 use crate::entries::draft;
@@ -163,7 +163,7 @@ pub(crate) async fn remove(
     let report = HostRemoval::all(
         &replies,
         |it| &it.removed,
-        &member_commands::all(record),
+        &members_and_daemon::all(record),
         too_old,
     );
     let outcome = RemoveOutcome {
@@ -204,7 +204,7 @@ async fn remove_task(
     let report = HostRemoval::all(
         &removal.hosts,
         |it| it,
-        &member_commands::all(record),
+        &members_and_daemon::all(record),
         FOLLOWS_ANNOUNCEMENT,
     );
     Ok(

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::member_commands::{GONE, HostView};
+use super::members_and_daemon::{GONE, HostView};
 use crate::entries::removal::PREFIX;
 use crate::record::removals::{Outcome, outdated};
 use crate::record::sync::pull_all;

@@ -454,7 +454,7 @@ fn searchable(name: &str) -> Text {
         Ok(target) if target.place().is_some() => target.to_string().replacen("/-/", "/", 1).into(),
         // Without a tag, the user means the whole repository.
         Ok(Target::Share(_)) if !name.contains(':') => bare.into(),
-        Ok(target) => dfnode_source::image_names::shown(&target.to_string()).into(),
+        Ok(target) => dfnode_source::shared_image_names::shown(&target.to_string()).into(),
         Err(_) => bare.into(),
     }
 }

@@ -182,7 +182,7 @@ pub(super) fn describe(entry: &Entry) -> Option<String> {
     {
         return Some(format!("{verb} the image {image}"));
     }
-    let rule = dfnode_source::image_names::shown(&rule);
+    let rule = dfnode_source::shared_image_names::shown(&rule);
     // A file's or an image's short name has the form of a host's.
     let is_host = !rule.contains('/') && rule.parse::<Digest>().is_err();
     let kind = if is_host { "the host " } else { "" };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use dfnode_api::sources::RepositoryId;
 use dfnode_node::store::ProtectedFrom;
 use dfnode_record::Entry;
-use dfnode_source::image_names::shown;
+use dfnode_source::shared_image_names::shown;
 use serde::{Deserialize, Serialize};
 
 use super::share::Share;

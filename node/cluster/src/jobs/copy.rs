@@ -2,7 +2,7 @@
 //!
 //! The asking host, on which the job was started, downloads as an ordinary caller, and lists each file's task when it
 //! begins. Each host ranks the matching cards by a hash of host and name. A chosen one registers for the listed tasks
-//! without a caller and without leave to read the source (`node/src/driver/callers/replica.rs`). Later callers are
+//! without a caller and without leave to read the source (`node/src/driver/callers/replication.rs`). Later callers are
 //! authorized as ever.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use super::source::journal_batch::DownloadBatch;
+use super::source::download_batch::DownloadBatch;
 use super::state::MAX_COPIES;
 use super::status::progress::Problem;
 use super::versions::{HeldAmount, can_change, follows};
@@ -99,7 +99,7 @@ pub(super) async fn run(
             };
         }
         jobs.local.lock().entry(id).or_default().is_secured = problem.is_none();
-        super::name_import::enter_jobs(&jobs).await;
+        super::catalogue_import::enter_jobs(&jobs).await;
         let has_failed = problem.is_some();
         // While the asking host still reads, a missing copy is no loss.
         problem.take_if(|it| *it == Problem::NoCopy && !job.is_listed);

@@ -9,7 +9,7 @@ use dfnode_content::catalogue::NameResolution;
 use dfnode_node::get::Fetch;
 
 use super::Jobs;
-use super::creation::variant;
+use super::creation::variant_hashes;
 use crate::entries::job::{AllJobs, ContentVariant, Job, Spec};
 use crate::error::printable;
 
@@ -133,7 +133,7 @@ impl JobSelector {
         if let Some(url) = target.url() {
             request = Some(Fetch::new(jobs.cx.node.hooks().normalized(url).await));
         }
-        let variant = variant::of(&target, request.as_ref());
+        let variant = variant_hashes::of(&target, request.as_ref());
         Self { target, variant }
     }
 
@@ -200,7 +200,11 @@ impl JobSelector {
                 NameMatch::Near
             };
         };
-        let names_endpoint = self.target.url().and_then(variant::endpoint_of).is_some();
+        let names_endpoint = self
+            .target
+            .url()
+            .and_then(variant_hashes::endpoint_of)
+            .is_some();
         let (same_rest, same_endpoint) = (own.rest == other.rest, own.endpoint == other.endpoint);
         if !same_rest && !own.rest.is_empty() || !same_endpoint && names_endpoint {
             NameMatch::Near
@@ -355,7 +359,7 @@ mod tests {
             for (query, expected) in [("", NameMatch::Same), (query, NameMatch::Near)] {
                 let target: Target = format!("{name}{query}").parse().unwrap();
                 let request = target.url().cloned().map(Fetch::new);
-                let variant = variant::of(&target, request.as_ref());
+                let variant = variant_hashes::of(&target, request.as_ref());
                 assert_eq!(
                     JobSelector { target, variant }.relation(&job),
                     Some(expected)

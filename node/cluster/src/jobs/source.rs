@@ -1,6 +1,6 @@
 //! The asking host's part: it alone reads the source, lists the files as they begin, and sees a preheat to its end.
 
-pub(super) mod journal_batch;
+pub(super) mod download_batch;
 pub(crate) mod list_writer;
 pub(super) mod packs;
 pub(super) mod public_check;
@@ -32,7 +32,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use self::journal_batch::DownloadBatch;
+use self::download_batch::DownloadBatch;
 use self::list_writer::{GrowingList, write_notes};
 use self::packs::{Pack, Packs, return_to_packs};
 use self::read_state::ReadState;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use dfnode_api::policy::Policy;
 use dfnode_base::ambient::unix_millis;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::{private_file, text};
+use dfnode_base::{private_file, text_encoding};
 use dfnode_node::cluster_key::{ClusterKeys, Token};
 use dfnode_record::{Entry, PublicKey, Record};
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -68,7 +68,8 @@ impl SavedRecord {
             warn_of_other_records(data, &path);
         }
         let mut record = Record::new(admins);
-        let read = File::open(&path).and_then(|file| text::read_bytes(file, MAX_FILE_BYTES));
+        let read =
+            File::open(&path).and_then(|file| text_encoding::read_bytes(file, MAX_FILE_BYTES));
         let passed = match read.map(|it| read_into(&mut record, &String::from_utf8_lossy(&it))) {
             Ok(None) => {
                 warn!(path = %path.display(), intact = record.stored().count(), "the cluster's record is damaged; keeping its intact entries, and taking the rest from the members");

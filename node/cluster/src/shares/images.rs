@@ -7,8 +7,8 @@ use dfnode_base::ambient::unix_millis;
 use dfnode_content::image::shared::{SharedImage, SharedImageQuery};
 use dfnode_node::ops::OpError;
 use dfnode_record::Role;
-use dfnode_source::image_names::shown;
 use dfnode_source::share::{DigestAddress, Name, Target};
+use dfnode_source::shared_image_names::shown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ use crate::entries::job::Job;
 use crate::entries::share::{MAX_TTL, Share, check_blocks, claim};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::share_jobs::{all, lookup};
+use crate::jobs::share_lookup::{all, lookup};
 
 /// The copies of an image on other hosts, unless its user names a number.
 pub const IMAGE_REPLICAS: usize = 2;

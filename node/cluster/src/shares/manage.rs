@@ -14,7 +14,7 @@ use crate::command_author::Actor;
 use crate::entries::job::Job;
 use crate::entries::share::{Share, claim};
 use crate::error::Error;
-use crate::jobs::share_jobs::{
+use crate::jobs::share_lookup::{
     all, catch_up, is_meant, lookup, not_found, parse, versions_of, wait_for_other,
 };
 use crate::jobs::{JobView, Jobs};

@@ -7,7 +7,7 @@
 //! - `name_claims` asks the members before a name is first used.
 //! - `images` has the rights to the names of images, and finds their versions for the proxy.
 //! - `manage` finds and lists shares, and `unshare` ends them.
-//! - `renewals` leads from the id of a share to that of the same content shared again.
+//! - `replaced_ids` leads from the id of a share to that of the same content shared again.
 //! - `version_retention` ends a name's earlier versions, for `--keep` and for room. `replicated_versions` saves which of
 //!   them were ready.
 //! - `expiry` removes the files of shares that have ended or are blocked.
@@ -19,7 +19,7 @@ mod manage;
 mod name_claims;
 mod offered_files;
 mod publish;
-mod renewals;
+mod replaced_ids;
 mod replicated_versions;
 mod unshare;
 mod version_retention;
@@ -45,7 +45,7 @@ pub(crate) fn start(jobs: &Arc<Jobs>, data: &Path) -> Arc<PendingShares> {
     let shares = Arc::new(PendingShares {
         jobs: Arc::clone(jobs),
         offers: offered_files::OffersByUser::default(),
-        renewals: renewals::ReplacedShareIds::default(),
+        renewals: replaced_ids::ReplacedShareIds::default(),
         versions: version_retention::VersionStates::load(data),
         run: hex::encode(dfnode_base::ambient::random_bytes::<8>()),
         publishing: tokio::sync::Mutex::default(),

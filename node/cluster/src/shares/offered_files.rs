@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dfnode_base::descriptor::{UntrustedFd, run_aside};
+use dfnode_base::untrusted_fd::{UntrustedFd, run_aside};
 use dfnode_node::internal_api::{AllowedContentLocation, Offered};
 use dfnode_node::ops::{OpError, Principal};
 use dfnode_node::store::{Store, UnsavedHold, WriteFailure};
@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::renewals::ReplacedShareIds;
+use super::replaced_ids::ReplacedShareIds;
 use super::version_retention::{self, VersionStates};
 use crate::command_author::Actor;
 use crate::error::Error;
 use crate::jobs::Jobs;
 use crate::jobs::retention::check_room;
-use crate::jobs::share_jobs::versions_of;
+use crate::jobs::share_lookup::versions_of;
 
 /// A user's files are given up this long after the last of them, unless a share names them.
 const PATIENCE: Duration = Duration::from_mins(5);

@@ -163,7 +163,7 @@ async fn write(
     Box::pin(jobs::check_clock(jobs, &share)).await?;
     let given_up = Box::pin(make_way(shares, &share, &files, request.ttl)).await?;
     let (ended, ends) = ends(jobs, &share, &given_up.all);
-    let mut earlier = jobs::share_jobs::all(jobs);
+    let mut earlier = jobs::share_lookup::all(jobs);
     earlier.retain(|(_, old)| ended.contains(&old.id));
     for (_, old) in &earlier {
         shares.renewals.note(old, &share);
@@ -214,7 +214,7 @@ async fn make_way(
     let earlier = new
         .name
         .as_ref()
-        .map_or_default(|name| jobs::share_jobs::versions_of(jobs, name));
+        .map_or_default(|name| jobs::share_lookup::versions_of(jobs, name));
     let mut spare = version_retention::spare(shares, &earlier).await;
     spare.retain(|it| !new.repeats(&it.share));
     let mut spare = spare.into_iter();
@@ -298,7 +298,7 @@ fn next_version(
         is_secret: address.key.is_some(),
         name: request.name.clone(),
         label: request.label.clone().or_else(|| {
-            let versions = jobs::share_jobs::versions_of(jobs, request.name.as_ref()?);
+            let versions = jobs::share_lookup::versions_of(jobs, request.name.as_ref()?);
             versions
                 .into_iter()
                 .find(|it| it.1.address == address)?
@@ -397,7 +397,7 @@ fn check_limits(
     ttl: Duration,
     ended: &BTreeSet<u32>,
 ) -> Result<(), Error> {
-    let mut all = jobs::share_jobs::all(&shares.jobs);
+    let mut all = jobs::share_lookup::all(&shares.jobs);
     all.retain(|(job, _)| {
         job.asking_host == shares.jobs.cx.node.peer() && !ended.contains(&job.id)
     });

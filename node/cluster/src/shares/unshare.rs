@@ -6,8 +6,8 @@ use std::sync::Arc;
 use dfnode_api::policy::plain;
 use dfnode_base::ambient::unix_millis;
 use dfnode_record::{Entry, Role, SecretKey, Signer as _, shares_of};
-use dfnode_source::image_names::shown;
 use dfnode_source::share::{Name, Target};
+use dfnode_source::shared_image_names::shown;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::entries::end_evidence;
 use crate::entries::share::{Share, remembered};
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::share_jobs::{is_meant, not_found};
+use crate::jobs::share_lookup::{is_meant, not_found};
 use crate::record::Written;
 
 /// Ends all versions of a name, or one share with an address. That needs its owner or an operator.
@@ -44,7 +44,7 @@ pub(crate) async fn unshare(
     request: Unshare,
 ) -> Result<Written, Error> {
     let advice = "`dfnode unpin` ends a pin, and `dfnode rm` removes cached files";
-    let target = crate::jobs::share_jobs::parse(&request.share, advice)?;
+    let target = crate::jobs::share_lookup::parse(&request.share, advice)?;
     let found = choose(&jobs, &actor, &target, request.name.as_ref())?;
     for (_, share) in &found {
         check_owner(&jobs, &actor, request.owner_key.as_ref(), share, "end")?;

@@ -21,7 +21,7 @@ use crate::entries::job::Job;
 use crate::entries::share::{KEPT_VERSIONS, Share, check_blocks};
 use crate::error::Error;
 use crate::jobs::retention::{check_room, wait_for_release};
-use crate::jobs::share_jobs::{all, versions_of};
+use crate::jobs::share_lookup::{all, versions_of};
 use crate::jobs::{self, JobState, JobView, Jobs, is_lack_of_room};
 
 /// How often the names are looked at for which no command waits.

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::problems::platform;
+use crate::warning_findings::platform;
 
 /// It has no measured figure, so that the findings of all hosts merge.
 const SENTENCE: &str = "dfnode is short of processor time, which slows down this host's downloads and those of its peers";

@@ -8,7 +8,7 @@ use dfnode_view::{Names, counted};
 
 use super::View;
 use crate::members::roster::Roster;
-use crate::problems::platform;
+use crate::warning_findings::platform;
 
 /// How many groups the sentence names, and how many hosts of each.
 const NAMED_GROUPS: usize = 4;

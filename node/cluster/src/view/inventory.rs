@@ -18,7 +18,7 @@ use super::packed_files::{self, HostContent};
 use crate::entries::job::Job;
 use crate::entries::share::Share;
 use crate::jobs::pinned_ids;
-use crate::jobs::shared_folders::{self, CachedSharedFolder};
+use crate::jobs::shared_file_counts::{self, CachedSharedFolder};
 
 /// The limit on the packed files that the list has one by one.
 const MAX_PACKED_FILES: usize = 50_000;
@@ -38,7 +38,7 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
         let (shares, jobs) = (names::shares(&own.jobs), own.jobs.all());
         let (readers, versions) = (
             own.jobs.readers.keys(),
-            crate::jobs::share_jobs::all(&own.jobs),
+            crate::jobs::share_lookup::all(&own.jobs),
         );
         let (store, all_jobs) = (own.cx.node.hooks().store(), Arc::clone(&own.jobs));
         let inventory = spawn_blocking(move || {
@@ -47,7 +47,7 @@ pub(super) async fn read(view: &Arc<View>) -> Arc<Inventory> {
             };
             let pinned = pinned_ids(&store, &jobs);
             let content = packed_files::expand(&store, tasks, groups, MAX_PACKED_FILES);
-            let folders = shared_folders::cached(&all_jobs, |task| store.has_all(task));
+            let folders = shared_file_counts::cached(&all_jobs, |task| store.has_all(task));
             list(content, &shares, folders, &versions, pinned, &readers)
         })
         .await

@@ -25,7 +25,7 @@ use super::downloads::{HostDownloads, Scope, Visibility};
 use super::{View, far_apart, members};
 use crate::context::Config;
 use crate::jobs::status::health_findings::NOT_HERE;
-use crate::problems::{KUBELET_PERCENT, of_warning, platform};
+use crate::warning_findings::{KUBELET_PERCENT, of_warning, platform};
 
 const PROBLEMS: Metric = Metric::new(
     "problems",

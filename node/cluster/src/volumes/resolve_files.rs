@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use dfnode_api::policy::plain;
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::text::read_bytes;
+use dfnode_base::text_encoding::read_bytes;
 use dfnode_content::share::{List, MAX_LIST_BYTES, on_disk};
 use dfnode_content::{ResolvedFiles, Selection, SourceAccessor, Target, resolve};
 use dfnode_http::Allowlist;
@@ -17,7 +17,7 @@ use dfnode_node::ops::{ListFolder, OpError, Principal, ResolveStale};
 use dfnode_source::caller_source::FILE_SCHEME;
 use dfnode_source::hubs::Hub;
 use dfnode_source::share::{DigestAddress, Target as ShareTarget};
-use dfnode_source::{Page, check_scheme, file_names, normalize, served_at};
+use dfnode_source::{Page, check_scheme, file_name_encoding, normalize, served_at};
 use url::Url;
 
 use super::capacity::FilesByLength;
@@ -25,8 +25,8 @@ use super::download::{self, Progress};
 use super::layout::{Item, Layout};
 use super::request::PrepareVolume;
 use crate::error::{Error, printable};
-use crate::jobs::creation::region;
-use crate::jobs::{Jobs, patterns, share_jobs};
+use crate::jobs::creation::bucket_region_redirect;
+use crate::jobs::{Jobs, patterns, share_lookup};
 
 /// The limit on the files that a source lists for a volume.
 const MAX_FILES: usize = 50_000;
@@ -57,7 +57,7 @@ pub(super) async fn gather(
     }
     let outcome = Box::pin(pod.read_source()).await;
     if let Err(Error::Source(_, error)) = &outcome
-        && let Some(corrected) = region::corrected(&pod.source, error)
+        && let Some(corrected) = bucket_region_redirect::corrected(&pod.source, error)
     {
         pod.source = corrected;
         return Box::pin(pod.read_source()).await;
@@ -90,8 +90,8 @@ async fn find_share(jobs: &Jobs, url: &Url, allowed: &[String]) -> Result<Digest
         let name = format!("{}{}", url.authority(), url.path().trim_end_matches('/'));
         allowed.iter().any(|it| it.matches(&name))
     };
-    let has_listed_name = share_jobs::all(jobs).iter().any(|(_, share)| {
-        share_jobs::is_meant(jobs, share, &target)
+    let has_listed_name = share_lookup::all(jobs).iter().any(|(_, share)| {
+        share_lookup::is_meant(jobs, share, &target)
             && share.name.iter().any(|it| is_listed(it.url()))
     });
     if !has_listed_name && !is_listed(target.url()) {
@@ -100,10 +100,10 @@ async fn find_share(jobs: &Jobs, url: &Url, allowed: &[String]) -> Result<Digest
             plain(url)
         )));
     }
-    let found = Box::pin(share_jobs::lookup(jobs, &target)).await?;
+    let found = Box::pin(share_lookup::lookup(jobs, &target)).await?;
     let (_, share) = found
         .first()
-        .ok_or_else(|| share_jobs::not_found(&target))?;
+        .ok_or_else(|| share_lookup::not_found(&target))?;
     Ok(DigestAddress {
         key: DigestAddress::of(url).and_then(|it| it.key),
         ..share.address
@@ -144,7 +144,7 @@ impl PodSourceAccess<'_> {
         for file in &contents.files {
             let entry = &file.entry;
             self.check(&entry.url)?;
-            let path = file_names::on_disk(&file.path, &entry.url);
+            let path = file_name_encoding::on_disk(&file.path, &entry.url);
             match entry.length {
                 // The listing says that the file is empty, so there is nothing to download.
                 Some(0) => {
@@ -356,8 +356,8 @@ fn versions(contents: &ResolvedFiles) -> BTreeSet<(&str, Option<u64>, Option<&st
 /// The name of a volume's only file.
 fn name_of(url: &Url) -> PathBuf {
     let last = url.path().rsplit('/').find(|it| !it.is_empty());
-    let name = file_names::of_segment(last.or_else(|| url.host_str()).unwrap_or_default());
-    let name = file_names::text(&name);
+    let name = file_name_encoding::of_segment(last.or_else(|| url.host_str()).unwrap_or_default());
+    let name = file_name_encoding::text(&name);
     name.replace(|it: char| it == '/' || it.is_control(), "_")
         .into()
 }

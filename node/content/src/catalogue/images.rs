@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 use dfnode_base::ambient::unix_millis;
-use dfnode_base::text::read_bytes;
+use dfnode_base::text_encoding::read_bytes;
 use dfnode_http::origin::Origin;
 use dfnode_node::notes::Note;
 use dfnode_node::ops::SoughtTask;
@@ -23,8 +23,8 @@ use super::entry_store::EntryStore;
 use super::unwanted_names::{self, LookupOnly};
 use crate::image::ImageName;
 use crate::image::manifest::{listed, own_platform};
+use crate::registry::content_probe::MAX_MANIFEST_BYTES;
 use crate::registry::image_notes::ImagePart;
-use crate::registry::probe::MAX_MANIFEST_BYTES;
 use crate::registry::tasks_at;
 
 /// The limit on the manifests that are followed from one name.

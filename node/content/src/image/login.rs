@@ -18,7 +18,7 @@ use url::{Position, Url, form_urlencoded};
 
 use super::name::ImageName;
 use crate::registry::anonymous::{Token, token_of};
-use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
+use crate::upstream::token_requests::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{Client, body};
 
 /// What a user has for a registry.

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use dfnode_http::origin::Origin;
-use dfnode_source::image_names::IMAGE_REGISTRY;
 use dfnode_source::share;
+use dfnode_source::shared_image_names::IMAGE_REGISTRY;
 use dfnode_tracker::Digest;
 use url::Url;
 

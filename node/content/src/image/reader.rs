@@ -24,10 +24,10 @@ use super::name::ImageName;
 use crate::catalogue::LookupOnly;
 use crate::registry::anonymous::token_url;
 use crate::registry::authorize::{self, AuthorizationResult};
-use crate::registry::outage_notes::{self, HasAnonymousToken};
+use crate::registry::note_recording::{self, HasAnonymousToken};
 use crate::registry::stale_if_error::StaleMarker;
 use crate::registry::{
-    BaseUrl, ContentPath, RegistrySession, job_notes, manifest, probe, tag_history,
+    BaseUrl, ContentPath, RegistrySession, content_probe, job_notes, manifest, tag_history,
 };
 use crate::upstream::credential::{CredentialFingerprint, for_source};
 use crate::upstream::{Client, ClientConfig, redirect, url_of};
@@ -159,7 +159,7 @@ impl ImageReader {
             let request = self.get(&target).await?;
             let answer = self.send(&request).await?;
             if answer.status() == StatusCode::OK {
-                let read = probe::manifest_in(answer).await;
+                let read = content_probe::manifest_in(answer).await;
                 let (content, bytes) = read.ok_or_else(|| failed(UNREADABLE))?;
                 let mut all =
                     listed_manifests(&bytes).ok_or_else(|| failed("that is no manifest"))?;
@@ -243,7 +243,7 @@ impl ImageReader {
                 AuthorizationResult::Denied(_)
                 | AuthorizationResult::Failed(_)
                 | AuthorizationResult::Unclear => {
-                    let answer = self.send(&probe::about(&request, path)).await?;
+                    let answer = self.send(&content_probe::about(&request, path)).await?;
                     // An empty layer has no first byte.
                     let is_empty =
                         part.length == 0 && answer.status() == StatusCode::RANGE_NOT_SATISFIABLE;
@@ -287,7 +287,7 @@ impl ImageReader {
                 self.log_in(&request, answer, &mut has_logged_in).await?;
                 continue;
             }
-            let read = probe::manifest_in(answer).await;
+            let read = content_probe::manifest_in(answer).await;
             let (content, bytes) = read.ok_or_else(|| failed(UNREADABLE))?;
             // A page for logins has status 200 too.
             let is_meant = path.is_tag() || content.digest == reference;
@@ -373,7 +373,7 @@ impl ImageReader {
         if current.value.as_ref() == request.headers().get(AUTHORIZATION) {
             let answered = self.answer(head.headers).await;
             if matches!(answered, Err(GetError::SourceRefused { .. })) {
-                outage_notes::saw(&self.registries, &self.name.origin, request, None);
+                note_recording::saw(&self.registries, &self.name.origin, request, None);
             }
             *current = answered?;
         }

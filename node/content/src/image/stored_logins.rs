@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use dfnode_base::text;
+use dfnode_base::text_encoding;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -130,7 +130,7 @@ fn usual_files() -> Vec<PathBuf> {
 impl LoginSearch {
     fn read(&mut self, file: &Path) -> Option<AuthFile> {
         let name = file.display();
-        match std::fs::File::open(file).and_then(|file| text::read(file, MAX_FILE_BYTES)) {
+        match std::fs::File::open(file).and_then(|file| text_encoding::read(file, MAX_FILE_BYTES)) {
             Ok(text) if text.trim().is_empty() => self.misses.push(format!("{name} is empty")),
             Ok(text) => match serde_json::from_str(&text) {
                 Ok(logins) => return Some(logins),
@@ -243,7 +243,7 @@ fn decoded(auth: &str) -> Option<(String, String)> {
     let bytes = STANDARD_NO_PAD
         .decode(auth.replace([' ', '\r', '\n', '='], ""))
         .ok()?;
-    let both = text::decode(&bytes).ok()?;
+    let both = text_encoding::decode(&bytes).ok()?;
     let (user, password) = both.trim_end_matches(['\r', '\n']).split_once(':')?;
     Some((user.to_owned(), password.to_owned()))
 }
@@ -277,7 +277,7 @@ async fn ask_helper(program: &str, registry: &str) -> Result<Option<RegistryLogi
         .await
         .unwrap_or_else(|late| Err(late.into()));
     let output = output.map_err(|error| format!("cannot be run: {error}"))?;
-    let text = text::decode(&output.stdout).unwrap_or_default();
+    let text = text_encoding::decode(&output.stdout).unwrap_or_default();
     if output.status.success() {
         let stored: AuthEntry = serde_json::from_str(&text).map_err(|_| "gave no login in JSON")?;
         Ok(stored.login()?)

@@ -13,7 +13,7 @@ use url::{Position, Url};
 
 use super::ContentPath;
 use super::timeouts::HasAlternative;
-use crate::upstream::tokens::{parameter_of, pull_scope, realm_of};
+use crate::upstream::token_requests::{parameter_of, pull_scope, realm_of};
 use crate::upstream::{ANSWER_LIMIT, Client, UpstreamError, body, head};
 
 /// Maximum size of a token server's response.
@@ -95,7 +95,7 @@ async fn fetch_token_for(
     }
 }
 
-/// Where a response sends its client for a token. Only a [known](crate::upstream::tokens::TokenRequests::learn) server
+/// Where a response sends its client for a token. Only a [known](crate::upstream::token_requests::TokenRequests::learn) server
 /// counts, so that no registry makes the node fetch a secret for it.
 pub(crate) fn token_url(client: &Client, status: StatusCode, headers: &HeaderMap) -> Option<Url> {
     let challenges = headers.get_all(WWW_AUTHENTICATE).iter();

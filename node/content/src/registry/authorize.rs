@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::authorization_cache::Key;
-use super::probe::ProbeResponse;
+use super::content_probe::ProbeResponse;
 use super::stale_if_error::{AnsweredBy, HasAlternative, WasAuthorized};
 use super::timeouts::ArrivalTime;
-use super::{ContentPath, RegistrySession, outage_notes, probe};
+use super::{ContentPath, RegistrySession, content_probe, note_recording};
 use crate::upstream::redirect::{self, FinalResponse};
 use crate::upstream::{Client, Event, UpstreamError, is_unavailable, set, strip, url_of};
 
@@ -61,7 +61,7 @@ pub async fn check(
     if let Some(length) = registries.authorizations.fresh(key, max_age) {
         return AuthorizationResult::Allowed { length };
     }
-    let deadline = probe::busy_deadline();
+    let deadline = content_probe::busy_deadline();
     let came = ArrivalTime(Instant::now());
     let turn = registries.authorizing.enter(key);
     let _turn = timeout(registries.client.config.turn_timeout, turn).await;
@@ -74,7 +74,7 @@ pub async fn check(
     registries.client.report(Event::AuthorizationCheck);
     let known = registries.authorizations.known(key);
     let insists = known.is_none() && request.extensions().get::<HasAlternative>().is_none();
-    let question = probe::about(request, path);
+    let question = content_probe::about(request, path);
     let mut marked = request.clone();
     marked.extensions_mut().get_or_insert(came);
     if known.is_some() {
@@ -82,7 +82,7 @@ pub async fn check(
     }
     let deadline = insists.then_some(deadline);
     let send = || send(&registries.client, origin, &question, path, claim);
-    let asking = probe::ask(registries, origin, &marked, deadline, send);
+    let asking = content_probe::ask(registries, origin, &marked, deadline, send);
     let answered = match Box::pin(asking).await {
         AnsweredBy::Registry(answered) => *answered,
         AnsweredBy::Notes(content) => {
@@ -96,12 +96,12 @@ pub async fn check(
             AuthorizationResult::Allowed { length }
         }
         (Ok(last), _) => {
-            let Some(content) = probe::granted(&last.answer, path) else {
+            let Some(content) = content_probe::granted(&last.answer, path) else {
                 return refuse(registries, key, last);
             };
             let length = content.length;
             registries.authorizations.add(key, length);
-            outage_notes::saw(registries, origin, request, Some(content));
+            note_recording::saw(registries, origin, request, Some(content));
             let held = held(last.answer.status(), last.answer.headers());
             let has_one_byte = length > 1 && matches!(held, Held::Part { last: 0, .. });
             match claim.filter(|_| !has_one_byte) {
@@ -133,7 +133,7 @@ async fn send(
         set(first_read.headers_mut(), RANGE, claim.range());
         let answered = redirect::follow(client, origin, first_read, true).await;
         let is_conclusive = match &answered {
-            Ok(last) if probe::granted(&last.answer, path).is_some() => return answered,
+            Ok(last) if content_probe::granted(&last.answer, path).is_some() => return answered,
             Ok(last) => {
                 holds_for_any_range(&last.answer)
                     || last.leads_to_outage

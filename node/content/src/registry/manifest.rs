@@ -19,7 +19,7 @@ use tracing::{debug, warn};
 
 use super::image_notes::ContentDescriptor;
 use super::stale_if_error::{self, AnsweredBy, HasAlternative};
-use super::{ContentPath, RegistrySession, outage_notes, probe};
+use super::{ContentPath, RegistrySession, content_probe, note_recording};
 use crate::catalogue::Catalogue;
 use crate::image::manifest::Manifest;
 use crate::upstream::credential::for_source;
@@ -54,12 +54,12 @@ pub async fn fetch(
     path: ContentPath<'_>,
 ) -> Result<Response<Bytes>, ManifestError> {
     let mut url = url_of(origin, request).ok_or(ManifestError::AmbiguousPath)?;
-    let question = probe::about(request, path);
+    let question = content_probe::about(request, path);
     registries.client.report(Event::AuthorizationCheck);
     let insists = request.extensions().get::<HasAlternative>().is_none();
-    let deadline = insists.then(probe::busy_deadline);
+    let deadline = insists.then(content_probe::busy_deadline);
     let send = || redirect::follow(&registries.client, origin, copy(&question), false);
-    let asking = probe::ask(registries, origin, request, deadline, send);
+    let asking = content_probe::ask(registries, origin, request, deadline, send);
     let asked = Instant::now();
     let (mut answer, source) = match Box::pin(asking).await {
         AnsweredBy::Notes(content) => (stale_if_error::head_of(&content), SourcePolicy::Never),
@@ -77,12 +77,12 @@ pub async fn fetch(
         return Err(ManifestError::Refused);
     }
     let is_unnamed =
-        answer.status() == StatusCode::OK && !answer.headers().contains_key(probe::DIGEST);
+        answer.status() == StatusCode::OK && !answer.headers().contains_key(content_probe::DIGEST);
     if is_unnamed {
         let hashing = Box::pin(head_by_hashing(registries, origin, &question));
         answer = hashing.await.ok_or(ManifestError::Unclear)?;
     }
-    let content = probe::granted(&answer, path).ok_or(ManifestError::Unclear)?;
+    let content = content_probe::granted(&answer, path).ok_or(ManifestError::Unclear)?;
     let (named, length): (Digest, _) = (
         content.digest.parse().map_err(|_| ManifestError::Unclear)?,
         content.length,
@@ -135,13 +135,13 @@ async fn head_by_hashing(
     let last = redirect::send(&registries.client, origin, get).await.ok()?;
     let mut head = Response::new(body::empty());
     *head.status_mut() = last.answer.status();
-    let (content, bytes) = probe::manifest_in(last.answer).await?;
+    let (content, bytes) = content_probe::manifest_in(last.answer).await?;
     // A page for logins has status 200 too.
     Manifest::parse(&bytes)?.digests().next()?;
     let headers = head.headers_mut();
     set(headers, CONTENT_TYPE, content.media_type);
     set(headers, CONTENT_LENGTH, content.length.to_string());
-    set(headers, probe::DIGEST, content.digest);
+    set(headers, content_probe::DIGEST, content.digest);
     Some(head)
 }
 
@@ -170,11 +170,11 @@ pub(crate) async fn remember(
         .await;
     if is_confirmed {
         if let Some(request) =
-            outage_notes::by_digest(request, &content.digest).filter(|_| path.is_tag())
+            note_recording::by_digest(request, &content.digest).filter(|_| path.is_tag())
         {
-            outage_notes::saw(registries, origin, &request, Some(content.clone()));
+            note_recording::saw(registries, origin, &request, Some(content.clone()));
         }
-        outage_notes::saw(registries, origin, request, Some(content));
+        note_recording::saw(registries, origin, request, Some(content));
     }
 }
 

@@ -6,16 +6,16 @@
 )]
 
 pub mod anonymous;
-mod api_root;
 pub mod authorization_cache;
 pub mod authorize;
+mod base_url;
+pub mod content_probe;
 pub mod image_notes;
 pub(crate) mod job_notes;
 pub mod manifest;
-pub mod outage_notes;
+pub mod note_recording;
 mod path;
 pub(crate) mod pending_notes;
-pub mod probe;
 pub mod public_check;
 pub mod stale_if_error;
 pub(crate) mod tag_history;
@@ -23,8 +23,8 @@ pub mod timeouts;
 
 use std::sync::Arc;
 
-pub use self::api_root::BaseUrl;
 use self::authorization_cache::{AuthorizationCache, Key};
+pub use self::base_url::BaseUrl;
 use self::image_notes::RecentPullState;
 pub use self::path::{ContentPath, tasks_at};
 use crate::upstream::{Client, KeyedLocks};

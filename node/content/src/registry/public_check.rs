@@ -17,7 +17,7 @@ use url::{Position, Url};
 use super::image_notes::{
     ContentDescriptor, ImageNote, NoteKey, host_of, repository_hash, usual_queries,
 };
-use super::{ContentPath, anonymous, probe};
+use super::{ContentPath, anonymous, content_probe};
 use crate::catalogue::notes::note_topic::answer_in;
 use crate::upstream::credential::route_of;
 use crate::upstream::{Client, redirect};
@@ -42,7 +42,7 @@ pub(super) async fn ask(
         return AnonymousAccess::Unknown;
     };
     let was_redirected = &AtomicBool::new(false);
-    let mut question = probe::about(request, path);
+    let mut question = content_probe::about(request, path);
     // A registry hides a manifest from a client that does not accept its type.
     if let (true, Ok(media_type)) = (path.is_manifest, content.media_type.parse()) {
         question.headers_mut().append(ACCEPT, media_type);
@@ -55,12 +55,12 @@ pub(super) async fn ask(
     let Ok(answer) = anonymous::send(client, origin, &question, send).await else {
         return AnonymousAccess::Unknown;
     };
-    let is_unnamed = !answer.headers().contains_key(probe::DIGEST);
+    let is_unnamed = !answer.headers().contains_key(content_probe::DIGEST);
     if path.is_manifest && answer.status() == StatusCode::OK && is_unnamed {
         *question.method_mut() = Method::GET;
         let answer = Box::pin(anonymous::send(client, origin, &question, send)).await;
         if let Ok(answer) = answer
-            && let Some((given, _)) = Box::pin(probe::manifest_in(answer)).await
+            && let Some((given, _)) = Box::pin(content_probe::manifest_in(answer)).await
             && given.digest == content.digest
         {
             return AnonymousAccess::Given;
@@ -68,7 +68,7 @@ pub(super) async fn ask(
         return AnonymousAccess::Unknown;
     }
     let is_plain = is_plain_404(answer.status(), answer.headers());
-    if is_plain && probe::is_replaced(client, origin, request).await {
+    if is_plain && content_probe::is_replaced(client, origin, request).await {
         return AnonymousAccess::Unknown;
     }
     // A CDN does not speak for the repository.
@@ -77,7 +77,7 @@ pub(super) async fn ask(
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_own => AnonymousAccess::WantsLogin,
         // Any other refusal concerns only this content, and leaves its repository open.
         status if classify(status, answer.headers()).is_refusal() => AnonymousAccess::Missing,
-        _ if probe::granted(&answer, path).as_ref() == Some(content) => {
+        _ if content_probe::granted(&answer, path).as_ref() == Some(content) => {
             drain(answer).await;
             AnonymousAccess::Given
         }

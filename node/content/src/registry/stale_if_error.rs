@@ -1,4 +1,4 @@
-//! Stands in for a registry that is down, with the [notes](super::outage_notes) of what it gave.
+//! Stands in for a registry that is down, with the [notes](super::note_recording) of what it gave.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use tokio::time::{Instant, timeout};
 use tracing::warn;
 use url::Url;
 
+use super::content_probe::{DIGEST, ProbeResponse, is_replaced};
 use super::image_notes::{
     ContentDescriptor, ImageNote, NoteKey, REGISTRY_NOTE, closed_note, for_all_note,
 };
-use super::probe::{DIGEST, ProbeResponse, is_replaced};
 use super::public_check::is_checkable;
 use super::tag_history::Tag;
 pub use super::timeouts::HasAlternative;
 use super::timeouts::wait_for;
-use super::{ContentPath, RegistrySession, anonymous, outage_notes, tasks_at};
+use super::{ContentPath, RegistrySession, anonymous, note_recording, tasks_at};
 use crate::catalogue::Catalogue;
 use crate::catalogue::notes::note_topic::{RefusalAge, Topic, answer_in};
 use crate::image::ImageName;
@@ -184,7 +184,7 @@ async fn has_no_tokens(
             // A token server that is too busy for anonymous clients may still serve those with a login.
             Err(UpstreamError::Busy(_)) => ContentPath::of(request.uri().path()).is_some(),
             Ok(None) => {
-                outage_notes::saw(registries, registry, request, None);
+                note_recording::saw(registries, registry, request, None);
                 false
             }
             fetched => fetched.is_err_and(|error| error.is_outage()),
@@ -224,9 +224,9 @@ fn observe(
     let is_content = ContentPath::of(request.uri().path()).is_some();
     let class = classify(answer.status(), answer.headers());
     if is_content && class == ResponseClass::Denied {
-        outage_notes::saw_denial(registries, origin, request);
+        note_recording::saw_denial(registries, origin, request);
     } else if is_content && class.is_refusal() {
-        outage_notes::saw(registries, origin, request, None);
+        note_recording::saw(registries, origin, request, None);
     }
     let is_last = request.extensions().get::<HasAlternative>().is_none();
     if is_last && is_plain_404(answer.status(), answer.headers()) {
@@ -278,7 +278,7 @@ async fn is_withdrawn(
     if !path.is_tag() || node.settings().outage_pulls() == OutagePulls::All {
         return None;
     }
-    let exact = outage_notes::by_digest(request, digest)?;
+    let exact = note_recording::by_digest(request, digest)?;
     let names = [
         NoteKey::of(request, path)?.name,
         NoteKey::of(&exact, ContentPath::of(exact.uri().path())?)?.name,
@@ -313,7 +313,7 @@ async fn meant_instead(
     if meaning.version == last.digest {
         return None;
     }
-    let mut exact = outage_notes::by_digest(request, &meaning.version)?;
+    let mut exact = note_recording::by_digest(request, &meaning.version)?;
     // A member may have written the version.
     ContentPath::of(exact.uri().path())?.digest()?;
     exact.extensions_mut().insert(IsPull);
@@ -395,7 +395,7 @@ async fn is_in_cluster(
     request: &Request<()>,
     content: &ContentDescriptor,
 ) -> Option<bool> {
-    let exact = outage_notes::by_digest(request, &content.digest)?;
+    let exact = note_recording::by_digest(request, &content.digest)?;
     let tasks = tasks_at(&origin.url(exact.uri().path())?)?;
     let sought = [tasks.map(|task| (task, None)).to_vec()];
     let topic = Topic::of(&registries.client.node, origin.url("/")?)?;

@@ -9,9 +9,9 @@
 mod downloaded_files;
 mod file_list;
 mod folder_scan;
-mod inner_path;
 mod output;
 mod path_encoding;
+mod subpath_lookup;
 #[cfg(test)]
 mod tests;
 mod unpack;
@@ -21,9 +21,9 @@ use std::path::Path;
 
 pub use self::file_list::{File, FileOrPack, Folder, Link, List, MAX_LIST_BYTES, MAX_PARTS};
 pub use self::folder_scan::{PartFiles, PartSource, Tree, open_file};
-pub use self::inner_path::FileOrSubfolder;
 pub use self::output::OutputFolder;
 pub use self::path_encoding::on_disk;
+pub use self::subpath_lookup::FileOrSubfolder;
 pub use self::unpack::Unpacker;
 
 /// Adds the path to an error's message.

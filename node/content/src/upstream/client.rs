@@ -24,7 +24,7 @@ use url::Url;
 use super::connections::{Connections, is_unavailable};
 use super::headers::{as_http1, has_word};
 use super::known_hosts::{HostClassifier, IsRegistry};
-use super::tokens::TokenRequests;
+use super::token_requests::TokenRequests;
 use super::{UpstreamError, body, strip, trace_parent};
 
 /// The limit on the wait for a response. Some caches answer only when they have all of a large file.

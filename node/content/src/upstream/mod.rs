@@ -15,7 +15,7 @@ mod headers;
 mod keyed_lock;
 pub mod known_hosts;
 pub mod redirect;
-pub mod tokens;
+pub mod token_requests;
 pub mod trace_parent;
 
 pub(crate) use self::client::ANSWER_LIMIT;

@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use dfnode_base::text;
+use dfnode_base::text_encoding;
 use dfnode_source::aws_endpoints::{DEFAULT_REGION, domains, is_region};
 
 use super::config::Config;
@@ -109,7 +109,8 @@ impl Config<'_> {
         let path = self
             .env
             .expand(&self.setting("ca_bundle").or_else(of_python)?);
-        let read = File::open(&path).and_then(|file| text::read_bytes(file, MAX_BUNDLE_BYTES));
+        let read =
+            File::open(&path).and_then(|file| text_encoding::read_bytes(file, MAX_BUNDLE_BYTES));
         let why = match read {
             Ok(pem) if String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----") => {
                 return Some(Ok(pem.into()));

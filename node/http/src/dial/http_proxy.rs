@@ -4,7 +4,7 @@ use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use dfnode_base::locality::is_evidently_local;
+use dfnode_base::host_local_addresses::is_evidently_local;
 use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

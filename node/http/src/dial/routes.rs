@@ -15,7 +15,7 @@ use tracing::warn;
 use super::http_proxy::HttpProxy;
 use super::no_proxy::DirectRule;
 use crate::origin::{Origin, Scheme};
-use crate::refusal_listener::RefusalObserver;
+use crate::refusal_observer::RefusalObserver;
 use crate::upstream_health::{Health, Incidents};
 use crate::via::Via;
 

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::socket::{AckDeadline, AckTimeoutSocket};
+use super::ack_timeout::{AckDeadline, AckTimeoutSocket};
 
 /// A connection to a server or to the upstream proxy in front of it.
 #[derive(Debug)]

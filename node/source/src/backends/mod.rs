@@ -8,7 +8,7 @@ mod gcs;
 mod hdfs;
 mod object_url;
 mod s3;
-mod s3_proxy_listing;
+mod s3_list_response;
 pub(crate) mod url_parts;
 pub(crate) mod web;
 pub(crate) mod xml;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_base::ambient;
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_tracker::SourceFailure;
 use rustix::fs::{AtFlags, CWD, FileType, OFlags, StatxAttributes, StatxFlags, fcntl_getfl, statx};
 use tokio::sync::Semaphore;

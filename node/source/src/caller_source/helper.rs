@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use bytes::Bytes;
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_tracker::SourceFailure;
 use rustix::net::sockopt::socket_domain;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, recv, send};

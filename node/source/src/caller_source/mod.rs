@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dfnode_base::blocking::spawn_blocking;
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_tracker::{SourceFailure, VersionId};
 use tokio::sync::Semaphore;
 use url::Url;

@@ -12,7 +12,7 @@ mod listing_cache;
 mod listing_lookup;
 mod modelscope;
 mod path;
-mod web_urls;
+mod repository_matching;
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub use self::hugging_face::is_plain_404;
 pub(crate) use self::listing_cache::ListingCache;
 pub(crate) use self::listing_lookup::RecentFolders;
 pub use self::path::{HubPath, path_with_escaped_revision};
-pub use self::web_urls::{ending_in_file, names_of_server, server_of, usual_host};
+pub use self::repository_matching::{ending_in_file, names_of_server, server_of, usual_host};
 use crate::backend::Backend;
 use crate::listing::{Page, version_of_tag};
 use crate::request::auth::Auth;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use dfnode_api::get::{CacheFile, GetEvent, Started, WaitReasonCell};
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use tokio::time::timeout;
 
 use super::{Client, ClientError, RESPONSE_TIMEOUT, RemoteError, read_reply, unexpected};

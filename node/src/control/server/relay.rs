@@ -4,7 +4,7 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use dfnode_api::get::{Download, GetEvent, SharedOutputState};
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_tracker::MAX_SMALL_FILE_BYTES;
 use tokio::time::{sleep, timeout};
 

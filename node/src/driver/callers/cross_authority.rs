@@ -14,10 +14,10 @@ use tracing::info;
 use super::slow_authority_check::{AuthorityPaceMonitor, DownloadProgress};
 use super::{Callers, WaitingCaller};
 use crate::driver::context::StateMachines;
-use crate::driver::reads::SourceReads;
+use crate::driver::source_reads::SourceReads;
 use crate::driver::stats::SEPARATIONS;
 use crate::driver::tasks::Tasks;
-use crate::host_local::has_host_marker;
+use crate::host_local_urls::has_host_marker;
 
 /// The task in which a caller begins: `usual`, unless this host is better off with that of the caller's authority.
 pub(super) fn first_task(tasks: &Tasks, request: &GetRequest, usual: TaskId) -> TaskId {

@@ -14,8 +14,8 @@ use dfnode_tracker::source_retries::{
 use dfnode_tracker::{Digest, Extent, Meta, SourceFailure, TaskId};
 use tokio::time::{Instant, sleep};
 
+use super::background_events::{CallerReport, Context};
 use super::caller_request::DownloadJob;
-use super::report::{BackgroundEvent, Context};
 use super::stream::{ByteOrigin, Recipient, Stream, credit_reused};
 
 /// The limits of a coordinator, but with longer pauses: each attempt may cost the source a whole copy.
@@ -149,7 +149,7 @@ async fn serve(
                     context.answers.note_content(&context.store, request, given);
                 }
                 context
-                    .request(|noted| BackgroundEvent::Bypassed(task, version, named, noted))
+                    .request(|noted| CallerReport::Bypassed(task, version, named, noted))
                     .await;
             }
             return Ok(summary);

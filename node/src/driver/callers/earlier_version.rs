@@ -6,7 +6,7 @@ use dfnode_api::access::{CallerId, ReroutedTask};
 use dfnode_tracker::VersionId;
 use tokio::time::Instant;
 
-use super::report::{BackgroundEvent, Context};
+use super::background_events::{CallerReport, Context};
 use crate::callbacks::pin_holders::{OfferedVersion, WantedVersion};
 
 /// The last confirmed version that would do, of those that lie aside here and the one that a pin holds.
@@ -59,6 +59,6 @@ pub(super) fn compare(
     let own = context.clone();
     context.spawn(async move {
         let newer = find(&own, wanted.after(now.elapsed())).await;
-        own.report(BackgroundEvent::Compared(caller, newer)).await;
+        own.report(CallerReport::Compared(caller, newer)).await;
     });
 }

@@ -33,9 +33,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::info;
 
+use super::background_events::{CallerReport, Context};
 use super::direct::{MAX_GIVEN_PART, RETRIES, limits_of};
 use super::peer_pace::{PeerPace, SourceReadReason, StreamState};
-use super::report::{BackgroundEvent, Context};
 use super::sink::{Sink, internal};
 use super::stream::{ByteOrigin, Recipient, Stream};
 use crate::driver::memory_windows::Cursor;
@@ -203,7 +203,7 @@ impl<'a> StreamFetcher<'a> {
                 Err(ReadError::Damaged(block)) => {
                     let task = self.to.task;
                     self.context
-                        .report(BackgroundEvent::Damaged { task, block })
+                        .report(CallerReport::Damaged { task, block })
                         .await;
                 }
                 Err(ReadError::Io(error)) => return Err(internal(&error).into()),
@@ -247,7 +247,7 @@ impl<'a> StreamFetcher<'a> {
                 .start
                 .saturating_sub(self.context.store.readable_bytes(task));
             if to_repeat <= left / MAX_GIVEN_PART {
-                self.context.report(BackgroundEvent::HasRoom(task)).await;
+                self.context.report(CallerReport::HasRoom(task)).await;
             }
         }
     }
@@ -308,7 +308,7 @@ impl<'a> StreamFetcher<'a> {
             let task = self.to.task;
             let asking = self
                 .context
-                .request(|reply| BackgroundEvent::Detour(task, back_to_source, reply));
+                .request(|reply| CallerReport::Detour(task, back_to_source, reply));
             if asking.await != Some(true) {
                 self.pace.note_refusal();
                 return Ok(());

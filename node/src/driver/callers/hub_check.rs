@@ -23,8 +23,8 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
-use super::optional_waits::{at, changed};
-use super::report::{BackgroundEvent, Context};
+use super::background_events::{CallerReport, Context};
+use super::option_futures::{at, changed};
 use crate::driver::tasks::ReadableVersion;
 
 /// After this long, a caller of the whole file gets bytes as they come, and only its success waits for the check.
@@ -139,7 +139,7 @@ async fn check(context: Context, task: TaskId, request: Arc<Fetch>, meta: Meta) 
             Err(lost) => {
                 if matches!(lost, ReadError::Damaged(_)) {
                     context
-                        .report(BackgroundEvent::Damaged { task, block })
+                        .report(CallerReport::Damaged { task, block })
                         .await;
                 }
                 tokio::time::sleep(PAUSE).await;

@@ -1,9 +1,9 @@
-//! The table of local callers. `route` finds the task of each, and `serve` runs one from start to end.
+//! The table of local callers. `task_lookup` finds the task of each, and `serve` runs one from start to end.
 
+mod background_events;
 mod bypassed_versions;
-mod byte_ranges;
 mod caller_request;
-mod credential_copies;
+mod credential_versions;
 mod cross_authority;
 mod direct;
 mod earlier_version;
@@ -11,13 +11,12 @@ mod fallback;
 mod from_peers;
 mod hub_check;
 mod last_report;
-mod optional_waits;
+mod option_futures;
 mod peer_pace;
+mod range_sets;
 mod register;
-mod replica;
-mod replica_record;
-mod report;
-mod route;
+mod replica_journal;
+mod replication;
 mod serve;
 mod session;
 mod session_stream;
@@ -25,6 +24,7 @@ mod sharer_file;
 mod sink;
 mod slow_authority_check;
 mod stream;
+mod task_lookup;
 mod verification;
 mod version_admission;
 mod wait_reason;
@@ -40,19 +40,19 @@ use dfnode_tracker::{LocalTracker, TaskId, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(super) use self::background_events::CallerReport;
+use self::background_events::Context;
 use self::bypassed_versions::BypassedVersions;
 pub(crate) use self::caller_request::DownloadJob;
-use self::credential_copies::VersionsByCredential;
-pub(super) use self::report::BackgroundEvent;
-use self::report::Context;
-pub(crate) use self::route::has_host;
+use self::credential_versions::VersionsByCredential;
 use self::session::AdmittedVersion;
 use self::slow_authority_check::AuthorityPaceMonitor;
+pub(crate) use self::task_lookup::has_host;
 use self::wait_reason::StallTimer;
 use super::context::StateMachines;
-use super::reads::SourceReads;
+use super::source_reads::SourceReads;
 use super::tasks::Tasks;
-use crate::replica::ReplicaRequest;
+use crate::replica_request::ReplicaRequest;
 
 /// All local callers.
 pub(super) struct Callers {
@@ -104,7 +104,7 @@ impl Callers {
         context.spawn(async move {
             loop {
                 let (task, block) = reports.store.next_lost().await;
-                reports.report(BackgroundEvent::Lost { task, block }).await;
+                reports.report(CallerReport::Lost { task, block }).await;
             }
         });
         Self {
@@ -165,7 +165,7 @@ impl Callers {
         answer: (TaskId, Option<u64>),
     ) {
         if let Some(ended) = self.claims.answer(now, tracker, answer) {
-            let report = self.context.report(BackgroundEvent::ClaimEnded(answer.0));
+            let report = self.context.report(CallerReport::ClaimEnded(answer.0));
             self.context.spawn(async move {
                 ended.cancelled().await;
                 report.await;
@@ -181,26 +181,26 @@ impl Callers {
         tasks: &mut Tasks,
         reads: &mut SourceReads,
         is_alone: bool,
-        report: BackgroundEvent,
+        report: CallerReport,
     ) {
         // A reply is lost only when the node stops.
         match report {
-            BackgroundEvent::Route { job, moved, stage } => {
+            CallerReport::Route { job, moved, stage } => {
                 drop(stage.send(self.route(now, machines, tasks, job, moved)));
             }
-            BackgroundEvent::IsAlone(reply) => drop(reply.send(is_alone)),
-            BackgroundEvent::Detour(task, back_to_source, reply) => {
+            CallerReport::IsAlone(reply) => drop(reply.send(is_alone)),
+            CallerReport::Detour(task, back_to_source, reply) => {
                 let _ = reply.send(machines.tracker.allow_back_to_source(
                     now,
                     Some(task),
                     back_to_source,
                 ));
             }
-            BackgroundEvent::HasRoom(task) => tasks.ensure_file(now, machines, task),
-            BackgroundEvent::Compared(caller, newer) => {
+            CallerReport::HasRoom(task) => tasks.ensure_file(now, machines, task),
+            CallerReport::Compared(caller, newer) => {
                 self.end_comparison(now, machines, tasks, caller, newer);
             }
-            BackgroundEvent::Left(caller) => {
+            CallerReport::Left(caller) => {
                 self.waiting.remove(&caller);
                 self.replicas.remove(&caller);
                 if self.callers_of(caller.task).next().is_none() {
@@ -210,22 +210,22 @@ impl Callers {
                 machines.access.leave(caller);
                 tasks.leave(now, machines, caller);
             }
-            BackgroundEvent::Bypassed(task, version, named, noted) => {
+            CallerReport::Bypassed(task, version, named, noted) => {
                 self.bypassed.add(task, version, named);
                 let _ = noted.send(());
             }
-            BackgroundEvent::WrongCopy(task, removed) => {
+            CallerReport::WrongCopy(task, removed) => {
                 tasks.remove(now, machines, task);
                 let _ = removed.send(());
             }
-            BackgroundEvent::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
-            BackgroundEvent::Ended => self.running -= 1,
+            CallerReport::ClaimEnded(task) => machines.tracker.end_claim(now, &task),
+            CallerReport::Ended => self.running -= 1,
             // A shared file has replaced the damaged copy since.
-            BackgroundEvent::Lost { task, .. } if self.context.store.has_all(task) => {}
-            BackgroundEvent::Lost { task, block } => {
+            CallerReport::Lost { task, .. } if self.context.store.has_all(task) => {}
+            CallerReport::Lost { task, block } => {
                 tasks.handle_lost(now, &mut machines.tracker, task, block);
             }
-            BackgroundEvent::Damaged { task, block } => {
+            CallerReport::Damaged { task, block } => {
                 tasks.handle_damaged(now, &mut machines.tracker, task, block);
             }
         }

@@ -20,7 +20,7 @@ use dfnode_tracker::WaitReason;
 use tokio::time::sleep;
 use tracing::{Instrument as _, debug, debug_span};
 
-use super::report::{BackgroundEvent, Context, NextStep};
+use super::background_events::{CallerReport, Context, NextStep};
 use super::session::{Exit, Session};
 use super::{DownloadJob, direct, earlier_version, hub_check, sharer_file};
 use crate::callbacks::pin_holders::WantedVersion;
@@ -66,7 +66,7 @@ pub(super) async fn run(context: Context, job: DownloadJob, first: NextStep) {
     }
     let ServedCaller { context, job, .. } = serving;
     drop(job);
-    context.report(BackgroundEvent::Ended).await;
+    context.report(CallerReport::Ended).await;
 }
 
 impl ServedCaller {
@@ -83,7 +83,7 @@ impl ServedCaller {
             NextStep::Route(moved) => {
                 let job = job.clone();
                 context
-                    .request(|stage| BackgroundEvent::Route { job, moved, stage })
+                    .request(|stage| CallerReport::Route { job, moved, stage })
                     .await
             }
             NextStep::Cached(session) => self.read_cache(session).await,
@@ -140,7 +140,7 @@ impl ServedCaller {
             Exit::NoSpace(length) => Some(NextStep::WaitForSpace(length)),
             Exit::Direct(why, reached) => {
                 // Without peers, returning to the cache would only read the delivered bytes from the source again.
-                let is_alone = self.context.request(BackgroundEvent::IsAlone).await?;
+                let is_alone = self.context.request(CallerReport::IsAlone).await?;
                 let reached = reached.filter(|_| !is_alone);
                 if let Some(reached) = reached {
                     self.returns.lost(reached);
@@ -152,7 +152,7 @@ impl ServedCaller {
                 })
             }
         };
-        self.context.report(BackgroundEvent::Left(caller)).await;
+        self.context.report(CallerReport::Left(caller)).await;
         next
     }
 
@@ -162,7 +162,7 @@ impl ServedCaller {
         why: NoVersionReason,
         has_started: bool,
     ) -> Option<NextStep> {
-        self.context.report(BackgroundEvent::Left(caller)).await;
+        self.context.report(CallerReport::Left(caller)).await;
         self.pack_searches += 1;
         if let Some(&pause) = UNPACK_PAUSES.get(self.pack_searches - 1)
             && let Some(unpacker) = self.context.news.unpacker.get()
@@ -200,9 +200,9 @@ impl ServedCaller {
         error: GetError,
         is_from_source: bool,
     ) -> Option<NextStep> {
-        self.context.report(BackgroundEvent::Left(caller)).await;
+        self.context.report(CallerReport::Left(caller)).await;
         self.context
-            .request(|removed| BackgroundEvent::WrongCopy(caller.task, removed))
+            .request(|removed| CallerReport::WrongCopy(caller.task, removed))
             .await?;
         self.wrong_copies += 1;
         let tag = hub_check::next_tag(&self.job.request.tag, self.wrong_copies);

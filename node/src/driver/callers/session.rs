@@ -17,11 +17,11 @@ use dfnode_tracker::{Digest, MAX_SMALL_FILE_BYTES, Meta, VersionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::byte_ranges::{beyond, bytes_in, clip};
+use super::background_events::Context;
 use super::hub_check::{HubCheck, Verdict};
 use super::last_report::LastReported;
-use super::optional_waits::{at, changed};
-use super::report::Context;
+use super::option_futures::{at, changed};
+use super::range_sets::{beyond, bytes_in, clip};
 use super::stream::credit_reused;
 use super::verification::{UnverifiedRanges, VerificationResult};
 use crate::driver::stats::BypassReason;

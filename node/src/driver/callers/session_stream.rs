@@ -13,8 +13,8 @@ use dfnode_tracker::Meta;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use super::background_events::CallerReport;
 use super::from_peers::{EarlierProgress, StopReason, StreamFetcher};
-use super::report::BackgroundEvent;
 use super::session::{Exit, Session, Step};
 use super::stream::Recipient;
 use crate::driver::stats::BypassReason;
@@ -199,7 +199,7 @@ impl Session {
         async move {
             if let Some(named) = named {
                 context
-                    .request(|noted| BackgroundEvent::Bypassed(task, version, named, noted))
+                    .request(|noted| CallerReport::Bypassed(task, version, named, noted))
                     .await;
             }
         }

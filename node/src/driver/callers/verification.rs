@@ -11,7 +11,7 @@ use dfnode_store::ReadError;
 use dfnode_tracker::{BlockIndex, TaskId};
 use tokio::task::JoinHandle;
 
-use super::report::{BackgroundEvent, Context};
+use super::background_events::{CallerReport, Context};
 
 /// Bytes verified at a time. Slices are small and paced by the caller, so that it finds them in the page cache.
 const SLICE_BYTES: u64 = 8 * 1024 * 1024;
@@ -107,7 +107,7 @@ impl UnverifiedRanges {
             for block in &damaged {
                 let block = *block;
                 context
-                    .report(BackgroundEvent::Damaged { task, block })
+                    .report(CallerReport::Damaged { task, block })
                     .await;
             }
             Ok(damaged)

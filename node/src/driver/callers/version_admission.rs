@@ -13,7 +13,7 @@ use super::session::AdmittedVersion;
 use super::{Callers, WaitingCaller, earlier_version};
 use crate::driver::context::StateMachines;
 use crate::driver::tasks::Tasks;
-use crate::replica::unconfirmed_for_job;
+use crate::replica_request::unconfirmed_for_job;
 
 /// A confirmation that is younger than this when the caller comes is as good as one that was made for it.
 const MIN_TOLD_AGE: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use tracing::info;
 
 use super::Callers;
-use crate::driver::reads::SourceStatus;
+use crate::driver::source_reads::SourceStatus;
 use crate::driver::tasks::Tasks;
 
 /// How often callers are told the reason.

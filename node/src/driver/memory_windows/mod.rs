@@ -6,7 +6,7 @@
 //! its blocks by a hash, and pass them to each other; they stop waiting for one that lags. A host with a window returns
 //! its leases, and tells the coordinator only of stored blocks (`tracker/src/session/memory_window.rs`).
 
-mod earlier_read;
+mod inherited_read;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-use self::earlier_read::InheritedSourceRead;
+use self::inherited_read::InheritedSourceRead;
 
 /// The memory of all windows. Half is for blocks ahead of the readers, and half keeps passed ones for neighbours.
 const MAX_WINDOW_BYTES: u64 = 64 * 1024 * 1024;
@@ -96,7 +96,7 @@ pub(super) struct Cursor {
     written: Option<watch::Receiver<Progress>>,
     /// Whether the store has gained a block since [`Self::take_gain`].
     has_stored: bool,
-    /// Whether the last block came from a read that [feeds the window](earlier_read).
+    /// Whether the last block came from a read that [feeds the window](inherited_read).
     pub(super) was_brought: bool,
     poll_period: Duration,
 }

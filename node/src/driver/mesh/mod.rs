@@ -4,11 +4,11 @@ mod address_check;
 mod departures;
 mod duplicate_identity;
 pub(crate) mod generation;
-mod host_check;
 mod joining;
 mod links;
 mod messages;
 mod own_address;
+mod silent_peer_probe;
 mod syncs;
 mod violations;
 

@@ -5,7 +5,7 @@ use dfnode_store::{ImportedTask, StoredTask, version_id};
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, SignedBatch};
 
 use super::Tasks;
-use crate::callbacks::unpacker::UnpackedFile;
+use crate::callbacks::packed_files::UnpackedFile;
 use crate::driver::context::StateMachines;
 
 impl Tasks {

@@ -1,7 +1,7 @@
 //! The background thread that makes written blocks durable.
 //!
 //! Files are synced before the index is updated, so every indexed block is on disk, unless its file is fresh or
-//! small (`entry/deferred_copy.rs`). Transfers never wait for a commit.
+//! small (`entry/deferred_sync.rs`). Transfers never wait for a commit.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::disk_rate::MAX_WAITING_BYTES;
 use super::writer::{BlockPart, WriteJob};
-use crate::containerd::new_layers::name_of_new_layer;
+use crate::containerd::deduplicate_layers::name_of_new_layer;
 use crate::entry::ReservationState;
 use crate::{About, PutError, Store};
 

@@ -4,10 +4,10 @@
 //!
 //! The node lists up to 65,536 files every 5 s. It takes those that have over 256 KiB and are at least a minute old, or
 //! of any age on a tight disk. It hashes one at a time at 100 MB/s, the largest first, and tries the same file again only
-//! after an hour. A layer of which this node has a fresh copy does not wait (`new_layers.rs`).
+//! after an hour. A layer of which this node has a fresh copy does not wait (`deduplicate_layers.rs`).
 
+pub(crate) mod deduplicate_layers;
 pub(crate) mod layout;
-pub(crate) mod new_layers;
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirEntry};
@@ -27,9 +27,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
+pub use self::deduplicate_layers::replace_new_layers;
 pub use self::layout::BLOBS_FOLDER;
 use self::layout::{MAX_LISTED_FILES, open_blob};
-pub use self::new_layers::replace_new_layers;
 use crate::Store;
 use crate::outside::HashedFile;
 

@@ -1,16 +1,16 @@
 //! One version of a task: its file, its pending writes and its verification state.
 //!
 //! A block is first *pending* (in memory, readable at once), then *written* (in the file, readable by descriptor), then
-//! *durable* (listed in the index, and synced except as in `deferred_copy`). The state lock is not held while the file is
+//! *durable* (listed in the index, and synced except as in `deferred_sync`). The state lock is not held while the file is
 //! opened, written, read or synced.
 
 mod blake3_subtrees;
 mod compact;
-mod deferred_copy;
+mod deferred_sync;
+mod equal_outside_files;
 mod file;
 mod in_memory;
 mod outside;
-mod outside_copies;
 mod parked_output;
 mod partial_blocks;
 mod reassigned;
@@ -33,8 +33,8 @@ use tokio::sync::{oneshot, watch};
 
 use self::blake3_subtrees::Subtrees;
 pub(super) use self::compact::CompactEntry;
-pub use self::deferred_copy::MAX_FRESH_TIME;
-use self::deferred_copy::UnsyncedCopy;
+pub use self::deferred_sync::MAX_FRESH_TIME;
+use self::deferred_sync::UnsyncedCopy;
 use self::outside::OutsideState;
 pub(super) use self::outside::{FileFingerprint, MAX_TWINS, OutsideMode};
 use self::reserved_space::TaskSpaceAccount;
@@ -45,9 +45,9 @@ pub(super) use self::write_coalescing::FULL_RUN_BYTES;
 use crate::blocks::progress::WriteFailure;
 use crate::error::{PutError, ReserveError};
 use crate::index::IndexedTask;
-use crate::origin_info::About;
 use crate::outside::CopyReason;
 use crate::record::PartialBlock;
+use crate::source_metadata::About;
 
 #[cfg(test)]
 pub(super) use self::partial_blocks::MAX_BEGUN;

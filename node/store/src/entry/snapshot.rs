@@ -2,7 +2,7 @@
 
 use dfnode_tracker::{BlockSet, SignedBatch};
 
-use super::deferred_copy::is_small;
+use super::deferred_sync::is_small;
 use super::{Entry, FileStage};
 use crate::index::TaskChange;
 use crate::record::{PartialBlocksRecord, TaskRecord};

@@ -30,7 +30,7 @@ use dfnode_gossip::Now;
 use dfnode_tracker::{BlockDigest, BlockIndex, BlockSet, Holds, SignedBatch};
 use serde::{Deserialize, Serialize};
 
-use super::deferred_copy::is_small;
+use super::deferred_sync::is_small;
 use super::{BlockLocation, Entry};
 use crate::error::ReadError;
 

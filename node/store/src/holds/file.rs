@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use dfnode_base::{private_file, text};
+use dfnode_base::{private_file, text_encoding};
 use dfnode_tracker::TaskId;
 
 use super::{Hold, HoldKind};
@@ -64,7 +64,7 @@ pub(super) fn write(folder: &Path, hold: &Hold) -> io::Result<()> {
 
 /// Reads a hold. Damage is [`ErrorKind::InvalidData`].
 pub(super) fn read(folder: &Path, id: &str) -> io::Result<Hold> {
-    let bytes = text::read_bytes(File::open(path_of(folder, id)?)?, MAX_FILE_BYTES)?;
+    let bytes = text_encoding::read_bytes(File::open(path_of(folder, id)?)?, MAX_FILE_BYTES)?;
     let parts = bytes.split_last_chunk::<32>();
     let Some((body, _)) = parts.filter(|(body, hash)| blake3::hash(body) == **hash) else {
         return Err(io::Error::new(ErrorKind::InvalidData, "it is damaged"));

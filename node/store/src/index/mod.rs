@@ -347,7 +347,7 @@ fn commit(database: &Database, changes: &Changes) -> Result<(), IndexError> {
 mod tests {
     use dfnode_tracker::{Meta, SourceHead, Validators};
 
-    use super::super::origin_info::About;
+    use super::super::source_metadata::About;
     use super::*;
     use crate::record::Unreadable;
 

@@ -5,18 +5,18 @@
 //! [`crate::Progress`] lists only the blocks in that. A [`DescriptorReaderGuard`] *recalls* the others: it copies them there.
 //!
 //! The file is a caller's output. The store writes it while it is a draft ([`PendingDraft`]), and then only reads.
-//! A caller may also bring an output or a draft that it has already (`file_import.rs`).
+//! A caller may also bring an output or a draft that it has already (`adopt_existing_output.rs`).
 //! Or the file is a *reference*: a file that had all of the content before the store came to it ([`HashedFile`]).
 
+mod adopt_existing_output;
 mod close_for_unmount;
 mod copy_reasons;
 mod copy_to_cache;
-mod file_import;
+mod hole_filling;
 mod path_check;
-mod reclaim;
 pub(crate) mod reference;
+mod rescue_deleted;
 pub(crate) mod saved_path;
-mod sparse_safety;
 mod unreserved;
 mod write_to_draft;
 
@@ -24,16 +24,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub use dfnode_base::descriptor::UntrustedFd;
+pub use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_tracker::{BlockIndex, TaskId};
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::Notify;
 
+pub use self::adopt_existing_output::{DigestedFile, MatchedFile, Refusal};
 pub use self::copy_reasons::CopyReason;
 pub use self::copy_to_cache::DescriptorReaderGuard;
-pub use self::file_import::{DigestedFile, MatchedFile, Refusal};
+pub use self::hole_filling::fill_holes;
 pub use self::reference::{HashedFile, OfferError, ShareTaskIdentity};
-pub use self::sparse_safety::fill_holes;
 pub use self::write_to_draft::{DraftPermit, PendingDraft, is_local};
 use crate::entry::{Entry, OutsideMode};
 

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use dfnode_base::descriptor::{UntrustedFd, is_on_fuse, run_aside};
 use dfnode_base::private_file::write_in_place;
+use dfnode_base::untrusted_fd::{UntrustedFd, is_on_fuse, run_aside};
 use dfnode_tracker::TaskId;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 use tracing::{debug, info, warn};

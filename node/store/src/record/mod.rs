@@ -23,7 +23,7 @@ pub(super) use self::frame::framed;
 pub(super) use self::frame::{frame, unframe};
 pub(super) use self::partial_blocks::{PartialBlock, PartialBlocksRecord};
 pub(super) use self::spare_copy::SpareCopyRecord;
-use super::origin_info::About;
+use super::source_metadata::About;
 
 /// The type of a record. The discriminants are stored on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use dfnode_tracker::{BlockDigest, BlockIndex, Holds, SignedBatch, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::{TaskRecord, Unreadable};
-use crate::origin_info::About as KnownAbout;
+use crate::source_metadata::About as KnownAbout;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Task {

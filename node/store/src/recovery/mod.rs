@@ -3,5 +3,5 @@
 pub(crate) mod legacy_hard_links;
 pub(crate) mod lock;
 pub(crate) mod newer_tasks;
-pub(crate) mod reopen;
+pub(crate) mod reconcile;
 pub(crate) mod startup_tasks;

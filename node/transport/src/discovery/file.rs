@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use dfnode_base::text;
+use dfnode_base::text_encoding;
 
 use super::candidates::MAX_ADDRS;
 use super::join::{JoinTarget, ParseTargetError};
@@ -61,7 +61,7 @@ pub type JoinLine = (usize, Result<JoinTarget, ParseTargetError>);
 /// # Errors
 /// If the file cannot be read as text.
 pub fn read_join_file(path: &Path) -> io::Result<Vec<JoinLine>> {
-    let text = text::read(File::open(path)?, MAX_FILE_BYTES)?;
+    let text = text_encoding::read(File::open(path)?, MAX_FILE_BYTES)?;
     let lines = text
         .lines()
         .map(|line| line.split('#').next().unwrap_or_default().trim());

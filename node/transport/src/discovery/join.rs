@@ -6,7 +6,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use dfnode_base::lookup;
+use dfnode_base::dns;
 
 use super::candidates::MAX_ADDRS;
 use crate::DEFAULT_PORT;
@@ -46,7 +46,7 @@ impl JoinTarget {
             Host::Name(name) => name,
         };
         let lookup = tokio::net::lookup_host((name.as_str(), self.port));
-        let addrs = tokio::time::timeout(lookup::time_limit(), lookup)
+        let addrs = tokio::time::timeout(dns::time_limit(), lookup)
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         // Take one more than the limit, so that the overflow is logged.

@@ -5,8 +5,8 @@
 //! others of its file advance, for up to 36 s.
 
 mod digest_holdback;
+mod node_retry;
 mod other_copy;
-mod retry;
 mod same_content;
 mod stall;
 mod upstream;
@@ -31,8 +31,8 @@ use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 pub(super) use self::digest_holdback::DigestCheck;
+use self::node_retry::NodeRetryCondition;
 use self::other_copy::ReplacementResponse;
-use self::retry::NodeRetryCondition;
 pub(crate) use self::same_content::Validator;
 use self::stall::{KEEP_ALIVE_BYTES, Stall, is_one_of_many};
 use self::upstream::{ContentChanged, DirectRead};

@@ -6,7 +6,7 @@ use dfnode_gossip::{Event, EventKind, Subject};
 
 use super::cluster::{Cluster, task};
 use crate::announcements::MIN_ANNOUNCED_BYTES;
-use crate::protocol::event_bodies::FileLengthEvent;
+use crate::protocol::gossip_events::FileLengthEvent;
 use crate::{BlockIndex, BlockSet, Digest, Meta, Output, Progress, SourceHead, VersionId};
 
 const DIGEST: Digest = Digest::Sha256([7; 32]);

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::resolve::{ResolvedNames, resolve};
-use super::variant::hash;
+use super::variant_hashes::hash;
 use crate::command_author::Actor;
 use crate::entries::draft;
 use crate::entries::job::{HostSelector, IDS, SourceProgress, Spec, feed_key, key_of, new_id};

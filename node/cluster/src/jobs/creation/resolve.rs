@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use url::Url;
 
 use super::request::{NameWithCredential, StartJob};
-use super::{hubs, region, variant};
+use super::{bucket_region_redirect, hubs, variant_hashes};
 use crate::command_author::Actor;
 use crate::entries::job::ContentVariant;
 use crate::error::{Error, printable};
@@ -70,7 +70,8 @@ pub(in crate::jobs) async fn resolve(
         let mut added = Box::pin(add(jobs, actor, request, &name, &mut found)).await;
         if let Err(Error::Source(_, error)) = &added
             && let Ok(url) = name.parse()
-            && let Some(corrected) = region::corrected(&fetch(request, &name, &url), error)
+            && let Some(corrected) =
+                bucket_region_redirect::corrected(&fetch(request, &name, &url), error)
         {
             request
                 .prepared
@@ -258,7 +259,8 @@ async fn add(
         let what = "a digest alone has no source; write IMAGE@DIGEST, or the file's URL";
         return Err(Error::Invalid(what.to_owned()));
     }
-    let mut target = crate::jobs::share_jobs::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
+    let mut target =
+        crate::jobs::share_lookup::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
     let mut fetch = target.url().map(|url| fetch(request, name, url));
     let (sources, settings) = (
         jobs.cx.node.sources(),
@@ -334,7 +336,7 @@ async fn add(
     }
     found
         .variants
-        .push(variant::of(&target, access.fetch.as_ref()));
+        .push(variant_hashes::of(&target, access.fetch.as_ref()));
     Ok(())
 }
 
@@ -492,7 +494,7 @@ impl SourceAccessor for JobAccess<'_> {
     async fn share(&self, url: &Url) -> Result<ResolvedFiles, Error> {
         let mut contents = ResolvedFiles::default();
         for (part, fetch) in
-            Box::pin(crate::jobs::share_jobs::parts_of(self.jobs, url.as_str())).await?
+            Box::pin(crate::jobs::share_lookup::parts_of(self.jobs, url.as_str())).await?
         {
             let mut file = File::of(fetch);
             file.entry.length = Some(part.length);

@@ -18,7 +18,7 @@ use crate::entries::share::Share;
 use crate::jobs::Jobs;
 use crate::jobs::name_matching::replaces;
 use crate::jobs::placement::{is_abandoned, is_eligible, place};
-use crate::problems::platform;
+use crate::warning_findings::platform;
 
 /// Is part of each warning about a job that this host lacks.
 pub(crate) const NOT_HERE: &str = "is not on this host, which";
@@ -179,7 +179,7 @@ impl Jobs {
     /// The shared images that are near their end, each tag once.
     fn expiring_images(&self) -> Vec<Finding> {
         let (mut tags, now) = (BTreeSet::new(), unix_millis());
-        let mut images = crate::jobs::share_jobs::all(self);
+        let mut images = crate::jobs::share_lookup::all(self);
         images.retain(|(_, it)| it.is_image() && tags.insert(it.name.clone()));
         images.retain(|(_, it)| {
             let lifetime = it.expires.saturating_sub(it.created);

@@ -57,7 +57,7 @@ pub(crate) async fn jobs_here(
     }
     // A host that is ready knows the job's files by name.
     if replies.values().any(|it| it.is_ready) {
-        crate::jobs::name_import::enter_jobs(&jobs).await;
+        crate::jobs::catalogue_import::enter_jobs(&jobs).await;
     }
     Ok(replies)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use dfnode_source::hubs::is_hash;
-use dfnode_source::image_names::shown;
+use dfnode_source::shared_image_names::shown;
 use dfnode_view::counted;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use dfnode_api::names::Audience;
 use dfnode_content::catalogue::NamedVersion;
 use dfnode_node::internal_api::{BatchRecord, Record, Snapshot};
 use dfnode_node::ops::Principal;
-use dfnode_source::image_names::IMAGE_REGISTRY;
+use dfnode_source::shared_image_names::IMAGE_REGISTRY;
 use dfnode_view::Text;
 use dfnode_view::content::Kind;
 use dfnode_view::downloads::Subject;

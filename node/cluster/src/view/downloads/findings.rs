@@ -10,8 +10,8 @@ use dfnode_view::{Names, Text};
 
 use super::entries::NamedDownload;
 use super::{HostDownloads, by_id};
-use crate::problems::of_stall;
 use crate::view::View;
+use crate::warning_findings::of_stall;
 
 /// A source is slow if a host has waited this long for it, and all its downloads from there got less than this each second.
 const SLOW_SECONDS: u64 = 5;

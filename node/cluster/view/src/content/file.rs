@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::item::Kind;
+use super::name_totals::Kind;
 use super::version::Version;
 use crate::sanitized_text::Text;
 

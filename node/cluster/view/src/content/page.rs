@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::file::{File, HiddenFile};
-use super::item::{Item, Kind, alias_of, merge_items};
+use super::name_totals::{Item, Kind, alias_of, merge_items};
 use super::query::Query;
 use super::row::{AnonymizedRow, FEW_FILES, Row, add_rows, by_name};
 use super::version::{Version, bound, settle};

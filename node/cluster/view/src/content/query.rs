@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::file::File;
-use super::item::Kind;
+use super::name_totals::Kind;
 use super::page::MAX_ROWS;
 use super::row::FEW_FILES;
 use crate::sanitized_text::Text;

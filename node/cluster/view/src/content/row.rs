@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::file::File;
-use super::item::{Item, Kind, merge_items};
+use super::name_totals::{Item, Kind, merge_items};
 use super::version::Version;
 use crate::sanitized_text::{Names, Text, merge_rows};
 

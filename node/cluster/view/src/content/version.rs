@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::item::{Item, Kind, alias_of};
+use super::name_totals::{Item, Kind, alias_of};
 use super::row::{Row, add_rows};
 use crate::sanitized_text::Text;
 

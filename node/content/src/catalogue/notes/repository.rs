@@ -5,7 +5,7 @@
 //! - `job_listing` has the files of a job. `public_files` asks which of them are public, and `public_checks` keeps the
 //!   answer current.
 //! - `kept_access` has the notes of the pins that keep access to the other files, and `token_refusals` ends that access.
-//! - `branch`, `availability` and `partial_listing` find the commit that a branch means.
+//! - `branch`, `availability` and `reconstructed_listing` find the commit that a branch means.
 
 mod anonymous_refusals;
 mod availability;
@@ -13,10 +13,10 @@ mod branch;
 mod file_set;
 mod job_listing;
 mod kept_access;
-mod partial_listing;
 mod public_answers;
 mod public_checks;
 mod public_files;
+mod reconstructed_listing;
 mod token_refusals;
 
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use super::html::{Link, LinkRole, MAX_TEXTS};
 use super::index_page::{IndexPage, has_type};
 use super::link_scope::{Folder, names_of, shows_more};
 use super::probe::{self, LinkTarget};
-use crate::file_names::{extension, is_page, is_same_path};
+use crate::file_name_encoding::{extension, is_page, is_same_path};
 use crate::listing::{Entry, PageMemoryBudget};
 use crate::redact::host_of;
 use crate::request::metadata_requests::Requester;

@@ -6,7 +6,7 @@ use html5gum::emitters::callback::{CallbackEmitter, CallbackEvent};
 use html5gum::{Span, Tokenizer, naive_next_state};
 use regex::{Regex, bytes};
 
-use crate::file_names::{of_segment, text};
+use crate::file_name_encoding::{of_segment, text};
 
 /// The limit on the links of a page, wherever they lead. One more is kept, to show that there are too many.
 pub(super) const MAX_LINKS: usize = 500_000;

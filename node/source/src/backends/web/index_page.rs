@@ -9,7 +9,7 @@ use super::html::{Link, LinkRole, MAX_LINKS, PageSummary};
 use super::link_scope::{Folder, names_of};
 use crate::backends::url_parts::encode;
 use crate::backends::xml;
-use crate::file_names::{self, extension, is_page};
+use crate::file_name_encoding::{self, extension, is_page};
 use crate::response::failure::final_;
 use crate::response::head;
 
@@ -59,7 +59,7 @@ impl IndexPage {
                 outline.add(&link, LinkRole::Anchor);
             }
         } else if has_type(headers, "text/css") {
-            outline.add_style(&file_names::text(body));
+            outline.add_style(&file_name_encoding::text(body));
         } else {
             outline = PageSummary::of_html(body);
         }
@@ -203,7 +203,7 @@ fn names_in(body: &[u8]) -> Option<Vec<(String, bool)>> {
     }
     let mut text = String::new();
     for part in body.split_inclusive(|byte| *byte == b'%') {
-        text.push_str(&file_names::text(part));
+        text.push_str(&file_name_encoding::text(part));
         text.push_str(if part.ends_with(b"%") { "25" } else { "" });
     }
     if let Ok(all) = serde_json::from_str::<Vec<Listed>>(&text) {

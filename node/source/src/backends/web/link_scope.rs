@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use url::Url;
 
-use crate::file_names::{of_segment, text};
+use crate::file_name_encoding::{of_segment, text};
 use crate::listing::Entry;
 
 /// The parameters that only sort a listing or change its look. The capitals are Apache's.

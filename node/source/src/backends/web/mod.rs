@@ -17,7 +17,7 @@ use url::Url;
 
 use self::link_scope::Folder;
 use crate::backend::Backend;
-use crate::file_names;
+use crate::file_name_encoding;
 use crate::listing::{BY_INDEX, Entry, Page};
 use crate::request::metadata_requests::Requester;
 use crate::request::send::FinalResponse;
@@ -102,7 +102,7 @@ async fn by_webdav(
 ) -> Result<Listed, SourceFailure> {
     let listing = requester.document(answer, requester.url()).await?;
     let folder = Folder::new(requester.url(), &listing.url, 0);
-    let entries = webdav::entries(&folder, &file_names::text(&listing.body))?;
+    let entries = webdav::entries(&folder, &file_name_encoding::text(&listing.body))?;
     Ok((entries, BY_WEBDAV))
 }
 

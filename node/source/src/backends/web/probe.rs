@@ -11,7 +11,7 @@ use url::Url;
 use super::index_page::{IndexPage, has_type};
 use super::link_scope::{Folder, with_slash};
 use crate::backends::url_parts::below;
-use crate::file_names::{extension, is_page, is_same_path};
+use crate::file_name_encoding::{extension, is_page, is_same_path};
 use crate::listing::Entry;
 use crate::request::metadata_requests::{Document, MAX_PAGE_BYTES, Requester};
 use crate::request::send::FinalResponse;

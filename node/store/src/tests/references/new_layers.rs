@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::containerd::deduplicate_layers::replace_once;
 use crate::containerd::layout::INGEST_FOLDER;
-use crate::containerd::new_layers::replace_once;
 
 impl Scene {
     /// Downloads a layer, of which containerd has written `blocks` into an unfinished file. Returns that file too.

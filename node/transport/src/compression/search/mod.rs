@@ -19,11 +19,11 @@
 //! difference. A range that has moved far by itself and contains no sample travels as new bytes. The search reads
 //! unverified bytes, but the delta is made of verified ones.
 
+mod base_samples;
 mod index;
-mod samples;
+mod local_search;
 #[cfg(test)]
 mod tests;
-mod window;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,9 +31,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use self::base_samples::BaseSamples;
 pub(super) use self::index::{differences, is_match};
-use self::samples::BaseSamples;
-use self::window::{BaseWindow, MARGIN_BYTES};
+use self::local_search::{BaseWindow, MARGIN_BYTES};
 
 /// The limit on the segments of one block.
 pub(crate) const MAX_SEGMENTS: usize = 4096;

@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use tracing::debug;
 use url::Url;
 
-use super::byte_ranges::clip;
+use super::background_events::NextStep;
 use super::caller_request::DownloadJob;
 use super::hub_check::HubCheck;
 use super::last_report::LastReported;
+use super::range_sets::clip;
 use super::register::just_seen;
-use super::report::NextStep;
 use super::session::Session;
 use super::verification::UnverifiedRanges;
 use super::wait_reason::StallTimer;

@@ -8,8 +8,8 @@ use dfnode_api::policy::{Blocked, plain};
 use dfnode_base::ambient::unix_millis;
 use dfnode_content::image::{DOCKER_HUB, ImageName};
 use dfnode_node::get::Fetch;
-use dfnode_source::image_names::{IMAGE_REGISTRY, shown};
 use dfnode_source::share::{DigestAddress, Name, Target};
+use dfnode_source::shared_image_names::{IMAGE_REGISTRY, shown};
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 

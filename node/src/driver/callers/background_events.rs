@@ -11,10 +11,10 @@ use super::session::Session;
 use crate::driver::legacy_host_local::LegacyTask;
 use crate::driver::stats::BypassReason;
 
-pub(super) type Context = crate::driver::context::Context<BackgroundEvent>;
+pub(super) type Context = crate::driver::context::Context<CallerReport>;
 
 /// A message from a caller's background task.
-pub(in crate::driver) enum BackgroundEvent {
+pub(in crate::driver) enum CallerReport {
     /// The store has dropped a block, and has logged why.
     Lost { task: TaskId, block: BlockIndex },
     /// The caller asks how to go on, perhaps because it was moved out of a task.

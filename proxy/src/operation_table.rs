@@ -3,7 +3,7 @@
 use dfnode_node::ops::Survey;
 
 use crate::pull_reports::{HostPulls, MemberPulls, ShowPulls, SurveyPulls};
-use crate::tools::view::{ShowTools, ToolsView};
+use crate::tools::client_settings::{ShowTools, ToolsView};
 use crate::user_accounting::{ShowUsage, Usage};
 
 dfnode_node::operations! {

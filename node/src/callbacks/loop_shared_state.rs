@@ -8,15 +8,15 @@ use dfnode_http::Incidents;
 use tokio::sync::{Mutex, Notify, mpsc};
 
 use crate::bypassed_versions::UncachedResponses;
-use crate::callbacks::back_to_source::LoopHeartbeat;
 use crate::callbacks::file_counts::FileCountCorrector;
+use crate::callbacks::loop_heartbeat::LoopHeartbeat;
+use crate::callbacks::packed_files::PackedFileActions;
 use crate::callbacks::pin_holders::Holders;
-use crate::callbacks::unpacker::PackedFileActions;
 use crate::telemetry::counters::Counter;
 use crate::telemetry::display_names::HostAndUserNames;
-use crate::telemetry::distances::PeerRoundTrips;
 use crate::telemetry::journal::Journal;
 use crate::telemetry::log_bursts::Bursts;
+use crate::telemetry::round_trips::PeerRoundTrips;
 
 /// The limit on hints that wait for the program. Further ones are dropped, like any packet.
 const MAX_WAITING_HINTS: usize = 256;

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use crate::accept::hub_endpoint::Endpoint;
-use crate::accept::{blocklist, connect, mirror, routing, server};
+use crate::accept::{blocklist, connect, http_server, mirror, routing};
 use crate::bypass::Bypass;
 use crate::context::ProxyContext;
 use crate::error_response;
@@ -33,7 +33,7 @@ pub(crate) async fn serve_connection(shared: &Arc<ProxyContext>, stream: TcpStre
             Ok::<_, Infallible>(answer(&shared, socket, request).await)
         }
     };
-    if let Err(error) = server::serve(shared, stream, service).await {
+    if let Err(error) = http_server::serve(shared, stream, service).await {
         debug!(%error, "a client's connection broke");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dfnode_api::get::{GetRequest, TaskName};
 use dfnode_base::ambient;
-use dfnode_base::locality::{is_host_local, is_name_of_host};
+use dfnode_base::host_local_addresses::{is_host_local, is_name_of_host};
 use dfnode_source::{Source, served_at};
 use parking_lot::Mutex;
 use tokio::time::Instant;

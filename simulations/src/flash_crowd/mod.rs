@@ -2,7 +2,6 @@
 
 mod faults;
 mod invariants;
-mod lanes;
 mod limits;
 mod log;
 mod network;
@@ -13,6 +12,7 @@ mod sampling;
 mod setup;
 mod source;
 mod state_machines;
+mod tcp_lanes;
 mod transfers;
 mod zones;
 
@@ -23,9 +23,9 @@ use bytes::Bytes as Packet;
 use dfnode_gossip::{Now, PeerId};
 use dfnode_tracker::{BlockIndex, Layout, Message, Meta, Rng, TaskId, VersionId};
 
-use self::lanes::TcpLane;
 pub use self::progress::Progress;
 use self::sampling::Sampler;
+use self::tcp_lanes::TcpLane;
 use self::transfers::Transfer;
 use crate::bandwidth_sharing::{self, FlowId, Links};
 use crate::event_queue::EventQueue;

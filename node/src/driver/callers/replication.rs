@@ -14,11 +14,11 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
 use super::Callers;
-use super::replica_record::ReplicaJournalEntry;
-use super::report::BackgroundEvent;
+use super::background_events::CallerReport;
+use super::replica_journal::ReplicaJournalEntry;
 use crate::driver::context::StateMachines;
 use crate::driver::tasks::{TaskState, Tasks};
-use crate::replica::ReplicaRequest;
+use crate::replica_request::ReplicaRequest;
 
 /// How often the store is asked whether it has written the last blocks.
 const WRITE_POLL: Duration = Duration::from_millis(10);
@@ -72,7 +72,7 @@ impl Callers {
                 record.succeed();
             }
             drop(record);
-            context.report(BackgroundEvent::Left(caller)).await;
+            context.report(CallerReport::Left(caller)).await;
             drop(outcome.map(|outcome| reply.send(outcome)));
         });
     }

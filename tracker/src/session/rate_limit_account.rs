@@ -1,4 +1,4 @@
-//! What a session has paid towards its [download limit](super::limits).
+//! What a session has paid towards its [download limit](super::rate_limits).
 
 use dfnode_gossip::Now;
 

@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{Report, SourceReads, content_proof};
+use super::{Report, SourceReads, possession_challenge};
 use crate::answers::ContentResponse;
 use crate::driver::context::{SharedHandles, StateMachines};
-use crate::host_local::strip_host_marker;
+use crate::host_local_urls::strip_host_marker;
 
 /// How long a task may take to follow a store to its new version, before the caller gets a task of its own.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(10);
@@ -198,7 +198,7 @@ impl SourceReads {
         let Some(named) = &applicant.request.content else {
             return;
         };
-        let samples = content_proof::samples(&self.context.credential_key, named, &meta);
+        let samples = possession_challenge::samples(&self.context.credential_key, named, &meta);
         for (block, _) in &samples {
             machines.tracker.hasten(now, &caller.task, *block);
         }
@@ -206,7 +206,8 @@ impl SourceReads {
         let context = self.context.clone();
         self.sample(caller, async move {
             let version = meta.version;
-            let answer = content_proof::ask(&context, caller.task, &meta, samples, request).await;
+            let answer =
+                possession_challenge::ask(&context, caller.task, &meta, samples, request).await;
             context
                 .report(Report::Answer {
                     caller,

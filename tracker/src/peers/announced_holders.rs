@@ -12,7 +12,7 @@ use crate::file::ids::{TaskId, VersionId};
 use crate::file::meta::Meta;
 use crate::peers::membership::MemberView;
 use crate::peers::preferred::distance;
-use crate::protocol::event_bodies::{FileLengthEvent, Progress};
+use crate::protocol::gossip_events::{FileLengthEvent, Progress};
 
 /// Maximum number of tasks whose events are recorded. At the limit, a new task replaces a random one.
 const MAX_HOLDER_TASKS: usize = 16_384;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use dfnode_node::internal_api::FileCountCorrector;
-use dfnode_source::image_names::shown;
+use dfnode_source::shared_image_names::shown;
 use dfnode_tracker::TaskId;
 
-use super::{Jobs, share_jobs};
+use super::{Jobs, share_lookup};
 
 /// What a host has of the versions of one shared folder.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(crate) fn cached(
     is_cached: impl Fn(TaskId) -> bool,
 ) -> BTreeMap<String, CachedSharedFolder> {
     let mut folders = BTreeMap::<_, CachedSharedFolder>::new();
-    for (job, share) in share_jobs::all(jobs) {
+    for (job, share) in share_lookup::all(jobs) {
         let name = job.spec.names.first();
         let Some(name) = name.filter(|_| share.address.is_folder && !share.is_image()) else {
             continue;

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::command_author::Actor;
 use crate::error::Error;
 use crate::jobs::Jobs;
-use crate::jobs::name_import::enter_jobs;
+use crate::jobs::catalogue_import::enter_jobs;
 
 /// The limit on the models about which one command asks their hub.
 /// `ls` hides further private models, but `has` tries the one that it is given.

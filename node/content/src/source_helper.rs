@@ -8,7 +8,7 @@ use std::{env, io};
 
 use dfnode_source::caller_source::helper as link;
 use dfnode_source::caller_source::helper::{MAX_TEXT_BYTES, Question, Reply, TIME_LIMIT};
-use dfnode_source::{Entry, Page, below, file_names};
+use dfnode_source::{Entry, Page, below, file_name_encoding};
 use dfnode_tracker::SourceFailure;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::UnixStream;
@@ -85,7 +85,7 @@ impl SchemeProgram {
             let mut words = line.splitn(3, |byte| *byte == b' ');
             let words = [words.next()?, words.next()?, words.next()?];
             let ([length, version, name], url) =
-                (words.map(file_names::text), below(folder, words[2]));
+                (words.map(file_name_encoding::text), below(folder, words[2]));
             if name.ends_with('/') {
                 return Some(Entry::new(&name, url));
             }

@@ -19,10 +19,10 @@ use crate::command_author::Actor;
 use crate::entries::job::{File, Job};
 use crate::entries::share::{Share, check_blocks};
 use crate::error::Error;
+use crate::jobs::catalogue_import::enter_jobs;
 use crate::jobs::creation::resolve::JobAccess;
-use crate::jobs::name_import::enter_jobs;
 use crate::jobs::name_matching::named;
-use crate::jobs::{Jobs, share_jobs};
+use crate::jobs::{Jobs, share_lookup};
 
 /// Says whether the asked host has all of something. A job of that name says what the name means.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -62,12 +62,12 @@ pub(crate) async fn has(jobs: Arc<Jobs>, actor: Actor, request: Has) -> Result<H
         return Ok(reply);
     }
     let Ok(share::Target::Name(name) | share::Target::Labelled(name, _)) =
-        share_jobs::parse(&request.name, "")
+        share_lookup::parse(&request.name, "")
     else {
         return Ok(reply);
     };
     // `get` asks the name's host for a version that has not spread yet, so a yes must be about that version too.
-    Box::pin(share_jobs::catch_up(&jobs, &name)).await;
+    Box::pin(share_lookup::catch_up(&jobs, &name)).await;
     Box::pin(answer(&jobs, &actor, request)).await
 }
 
@@ -90,12 +90,12 @@ async fn answer(
         && let Some(job) = jobs
             .all()
             .values()
-            .find(|it| share_jobs::is_at(it, &address))
+            .find(|it| share_lookup::is_at(it, &address))
     {
         return Ok(plain(local::has_files(jobs, job)));
     }
     let is_id = name.parse::<u32>().is_ok();
-    let mut target = share_jobs::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
+    let mut target = share_lookup::with_tag(jobs, name.parse().map_err(Error::Invalid)?);
     let mut found = named(jobs, &name).await;
     if matches!(target, Target::Share(_)) && found.is_empty() {
         found = named(jobs, &target.key()).await;
@@ -129,7 +129,7 @@ async fn answer(
     }
     // A pin keeps the files of an image whose tag has ended, and so does another tag if this one is blocked. No engine can
     // pull either.
-    if let Ok(share::Target::Name(tag)) = share_jobs::parse(&name, "")
+    if let Ok(share::Target::Name(tag)) = share_lookup::parse(&name, "")
         && tag.image().is_some()
     {
         let is_allowed = |share: &Share| check_blocks(node.hooks().policy(), share).is_ok();

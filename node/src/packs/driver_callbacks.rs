@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use super::holders::ask_members;
 use super::unpack::{IfFull, single_out_task};
-use crate::callbacks::unpacker::PackedFileActions;
+use crate::callbacks::packed_files::PackedFileActions;
 use crate::driver::Command;
 use crate::ops::{HandlerContext, RemoveTask};
 

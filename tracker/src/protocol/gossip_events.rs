@@ -32,7 +32,7 @@ impl Progress {
     }
 }
 
-/// The length that a version's first reader has found: body of `Length`.
+/// The length that a version's first reader has found: body of `FileLengthEvent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileLengthEvent {
     pub(crate) version: VersionId,

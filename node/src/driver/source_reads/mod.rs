@@ -2,15 +2,15 @@
 //!
 //! [`Access`] says whose request a read uses, and the source's response authorizes that caller.
 
-mod answers;
 mod block_splitter;
-mod content_proof;
 mod extent_reader;
+mod header_stalls;
+mod latest_answers;
 mod limiter;
 mod memory_window_feed;
+mod possession_challenge;
 mod race_reads;
 mod requests;
-mod stalled_callers;
 mod validation;
 
 use std::collections::BTreeMap;
@@ -30,15 +30,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
 use self::extent_reader::ExtentReader;
+use self::header_stalls::UnansweredRead;
 use self::limiter::ReadLimiter;
 pub(super) use self::requests::Report;
 use self::requests::{Context, CutBlock, ExtentDisplay, ReadEnd, ReadKey};
-use self::stalled_callers::UnansweredRead;
 use self::validation::SharedCheck;
 pub(super) use self::validation::ask;
 use super::context::StateMachines;
 use super::tasks::{ArrivedBlock, Tasks, part_of};
-use crate::host_local;
+use crate::host_local_urls;
 use crate::traces::ByteRoute;
 
 /// From this number of reads on, the tracker saves signatures.
@@ -163,7 +163,7 @@ impl SourceReads {
             (!request.headers.is_empty() && !is_race).then_some(UnansweredRead::Since(now));
         let check = self.take_shared_check(now, access, caller, &extent);
         let is_for_other_hosts =
-            request.content.is_none() && host_local::strip_host_marker(&request.tag).is_none();
+            request.content.is_none() && host_local_urls::strip_host_marker(&request.tag).is_none();
         let (part, is_pack) = (part_of(request), request.pack().is_some());
         let first = request.claim().and_then(|it| it.response_for(lease.id));
         let claim = request.claim().filter(|_| first.is_some());

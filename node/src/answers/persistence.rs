@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use dfnode_base::{private_file, simulated, text};
+use dfnode_base::{private_file, simulated, text_encoding};
 use dfnode_tracker::{TaskId, VersionId};
 
 use super::table::{Answer, Asker, Change, MAX_ANSWERS, Outcome, Table};
@@ -26,7 +26,7 @@ pub(super) fn from_hex(text: &str) -> Option<[u8; 32]> {
 
 /// A missing or unreadable file counts as empty. Blocking.
 pub(super) fn load(path: &Path) -> Table {
-    let bytes = File::open(path).and_then(|file| text::read_bytes(file, 2 * MAX_BYTES));
+    let bytes = File::open(path).and_then(|file| text_encoding::read_bytes(file, 2 * MAX_BYTES));
     let (bytes, mut table) = (bytes.unwrap_or_default(), Table::default());
     for answer in String::from_utf8_lossy(&bytes).lines().filter_map(parse) {
         table.insert(answer);

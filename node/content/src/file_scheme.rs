@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dfnode_source::file_names::text;
+use dfnode_source::file_name_encoding::text;
 use dfnode_source::{Entry, FileStat, Page, below};
 use rustix::fs::{Mode, OFlags};
 use url::Url;

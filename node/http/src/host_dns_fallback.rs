@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use dfnode_base::ambient;
-use dfnode_base::lookup::{LookupError, Names};
+use dfnode_base::dns::{LookupError, Names};
 use futures::FutureExt as _;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::{Name, RecordType};

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dfnode_base::descriptor::UntrustedFd;
+use dfnode_base::untrusted_fd::UntrustedFd;
 use dfnode_source::caller_source::CallerSourceHandle;
 use serde::{Deserialize, Serialize};
 

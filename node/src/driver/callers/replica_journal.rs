@@ -11,9 +11,9 @@ use dfnode_tracker::{TaskId, VersionId, WaitReason};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::report::Context;
+use super::background_events::Context;
 use crate::driver::tasks::TaskState;
-use crate::replica::ReplicaRequest;
+use crate::replica_request::ReplicaRequest;
 use crate::telemetry::journal::DownloadTicket;
 
 /// How often the journal learns how far a copy is.
