@@ -187,6 +187,8 @@ impl Node {
         }
         let store = Arc::new(resources.store.clone());
         let (found, layers) = watch::channel(ops::Layers::default());
+        let cacert = config.source.cacert.clone();
+        let lookups = LookupContext::of_process(Arc::clone(&options.routes), cacert);
         let ops = Arc::new(HandlerContext {
             layers,
             offering: tokio::sync::Mutex::default(),
@@ -196,13 +198,7 @@ impl Node {
             checker: Checker::new(&config, settings.subscribe()),
             parents: context.parents.clone(),
             host_local: Arc::clone(&context.here),
-            sources: Sources::new(
-                context.source.clone(),
-                LookupContext::of_process(
-                    Arc::clone(&options.routes),
-                    config.source.cacert.clone(),
-                ),
-            ),
+            sources: Sources::new(context.source.clone(), lookups),
             settings: settings.subscribe(),
             store: Arc::downgrade(&store),
             range_readers: crate::sparse::RangeReadHistory::default(),

@@ -138,9 +138,7 @@ async fn check(context: Context, task: TaskId, request: Arc<Fetch>, meta: Meta) 
             Err(ReadError::Io(error)) => return failed(&error),
             Err(lost) => {
                 if matches!(lost, ReadError::Damaged(_)) {
-                    context
-                        .report(CallerReport::Damaged { task, block })
-                        .await;
+                    context.report(CallerReport::Damaged { task, block }).await;
                 }
                 tokio::time::sleep(PAUSE).await;
                 return Verdict::Withheld;

@@ -106,9 +106,7 @@ impl UnverifiedRanges {
             let damaged = context.store.audit_since(task, range, touches).await?;
             for block in &damaged {
                 let block = *block;
-                context
-                    .report(CallerReport::Damaged { task, block })
-                    .await;
+                context.report(CallerReport::Damaged { task, block }).await;
             }
             Ok(damaged)
         });

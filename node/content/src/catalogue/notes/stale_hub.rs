@@ -11,7 +11,6 @@ use dfnode_node::notes::Reach;
 use dfnode_source::Page;
 use dfnode_source::hubs::{File, FileLookupOptions, HubPath};
 use dfnode_tracker::SourceFailure;
-use tokio::select;
 use tokio::time::Instant;
 use tracing::warn;
 
