@@ -95,7 +95,7 @@ use self::response::refusal_reasons::ReasonKey;
 pub use self::response::refusal_reasons::{one_line, reason_of};
 pub use self::response::resumable::{ReadStep, ResumableRead};
 pub use self::response::retry_after::Pause;
-pub use self::response::validators::{is_from_own_url, settles_in};
+pub use self::response::validators::{is_from_own_url, is_placeholder_tag, settles_in};
 pub use self::response::{CallerSuppliedResponse, RedirectHead};
 pub use self::sign::RingCrypto;
 pub use self::unconditional_ranges::FileStat;

@@ -118,6 +118,12 @@ pub(crate) fn bounded(entries: impl Iterator<Item = Entry>) -> Result<Vec<Entry>
         .collect()
 }
 
+/// A listed `ETag` without its quotes, if it names the content.
+pub(crate) fn listed_tag(etag: Option<&str>) -> Option<String> {
+    let etag = etag.filter(|it| !it.starts_with("W/") && !crate::is_placeholder_tag(it))?;
+    Some(etag.trim_matches('"').to_owned())
+}
+
 /// The version of a response with this entity tag, which lacks its quotes.
 pub(crate) fn version_of_tag(tag: &str) -> VersionId {
     VersionId::derive("etag", format!("\"{tag}\"").as_bytes())

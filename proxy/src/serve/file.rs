@@ -20,7 +20,7 @@ use dfnode_content::upstream::{UpstreamError, head, url_of};
 use dfnode_http::{Body, FallbackTimeout, ResponseClass, classify, copy};
 use dfnode_node::get::{ByteStream, Fetch, GetRequest, NO_VALIDATOR, SourcePolicy};
 use dfnode_node::source::{held, is_credentialed, named_version, validated_version, varies};
-use dfnode_source::{is_for_one_user, is_from_own_url};
+use dfnode_source::{is_for_one_user, is_from_own_url, is_placeholder_tag};
 use dfnode_tracker::{MAX_SMALL_FILE_BYTES, Signature, VersionId};
 use hyper::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_ENCODING, CONTENT_LANGUAGE,
@@ -436,7 +436,7 @@ fn can_be_shared(answer: &Response<Body>, wanted: RequestedRange) -> bool {
 /// Returns the `ETag` if it is strong.
 fn strong_etag(headers: &HeaderMap) -> Option<&str> {
     let etag = headers.get(ETAG)?.to_str().ok()?.trim();
-    etag.starts_with('"').then_some(etag)
+    (etag.starts_with('"') && !is_placeholder_tag(etag)).then_some(etag)
 }
 
 /// Whether the version that the node `found` is the one that the upstream's headers `named`, if they name one.

@@ -5,7 +5,7 @@ use url::Url;
 
 use super::aws_endpoints::is_region;
 use crate::backends::url_parts::{self, DecodedUrl, encode_path, with_query};
-use crate::listing::Entry;
+use crate::listing::{Entry, listed_tag};
 use crate::response::failure::final_;
 
 /// An object, or with a key that is empty or ends in `/` a folder.
@@ -117,7 +117,7 @@ impl Object {
         };
         let mut entry = Entry::new(path, object.url().ok()?);
         entry.length = length.and_then(|length| length.parse().ok());
-        entry.tag = etag.map(|etag| etag.trim_matches('"').to_owned());
+        entry.tag = listed_tag(etag);
         if path.is_empty() || path.ends_with('/') {
             entry.path.push('.');
             return Some(entry).filter(|it| it.length > Some(0));

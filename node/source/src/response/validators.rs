@@ -22,6 +22,8 @@ use super::head::{is_for_one_user, text};
 const UNSETTLED_SECS: u64 = 2;
 /// An `ETag` with this many hexadecimal digits in a row is taken for a hash of the content or a unique number.
 const UNIQUE_DIGITS: usize = 15;
+/// An `ETag` of this many zeros is no counter, but stands for a hash that the server does not know.
+const PLACEHOLDER_ZEROS: usize = 16;
 /// Stands before a weak tag in [`SourceHead::authority`]. No URL contains it.
 const TAG_MARK: char = ' ';
 /// Parts of the names of query parameters that grant access and do not select content.
@@ -45,6 +47,14 @@ const TOKEN_MARKS: &[&str] = &[
     "valid",
 ];
 
+/// Whether a server sends `tag` for every content, in the place of a hash that it lacks. rclone's is empty, and MinIO's
+/// has only zeros before its number of parts. Such a tag counts as none.
+pub fn is_placeholder_tag(tag: &str) -> bool {
+    let tag = tag.trim().trim_start_matches("W/").trim_matches('"');
+    let hash = tag.strip_suffix("-1").unwrap_or(tag);
+    tag.is_empty() || hash.len() >= PLACEHOLDER_ZEROS && hash.bytes().all(|it| it == b'0')
+}
+
 /// The validators as they were sent, for comparison with those of a known version. `W/` tags are left out.
 ///
 /// So is a date that stands alone in a response for one user, because other users' files can have the same.
@@ -54,7 +64,7 @@ pub(crate) fn sent(headers: &HeaderMap) -> Validators {
         value.filter(|value| value.len() <= MAX_VALIDATOR_BYTES)
     };
     let is_quoted = |etag: &&str| etag.len() >= 2 && etag.starts_with('"') && etag.ends_with('"');
-    let etag = kept(header::ETAG).filter(is_quoted);
+    let etag = kept(header::ETAG).filter(|it| is_quoted(it) && !is_placeholder_tag(it));
     let date = kept(header::LAST_MODIFIED).filter(|_| etag.is_some() || !is_for_one_user(headers));
     Validators {
         etag: etag.map(str::to_owned),
@@ -146,7 +156,7 @@ pub(crate) fn weak_tag(headers: &HeaderMap) -> Option<String> {
         // A shorter number occurs in any tag by chance.
         run.len() >= 6 && bases.any(|base| u64::from_str_radix(run, base).is_ok_and(is_date))
     });
-    let says_more = !tag.is_empty() && !has_date && tagged_ago(headers, tag).is_none();
+    let says_more = !is_placeholder_tag(tag) && !has_date && tagged_ago(headers, tag).is_none();
     (says_more && sent.etag.is_none() && sent.last_modified.is_some())
         .then(|| format!("{TAG_MARK}{tag}"))
 }
@@ -231,6 +241,15 @@ mod tests {
         let mut undated = headers(None, Some(3600));
         undated.remove(header::DATE);
         assert_eq!(strong(&undated).last_modified, None);
+    }
+
+    #[test]
+    fn a_placeholder_counts_as_no_tag() {
+        let version = |etag: Option<&str>| crate::validated_version(&headers(etag, Some(3600)), 10);
+        for tag in ["\"\"", "W/\"\"", "\"00000000000000000000000000000000-1\""] {
+            assert_eq!(version(Some(tag)), version(None), "{tag}");
+        }
+        assert_ne!(version(Some("\"0\"")), version(None));
     }
 
     #[test]

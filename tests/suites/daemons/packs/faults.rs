@@ -194,3 +194,18 @@ fn ls_counts_every_packed_file() {
     );
     assert_eq!(row["holders"]["count"], 1);
 }
+
+#[test]
+fn a_placeholder_tag_hides_no_change() {
+    for tag in ["", "00000000000000000000000000000000-1"] {
+        let cluster = Cluster::start(&["", ""]);
+        let ([a, b], mut folder) = (cluster.each(), Folder::new(&cluster, &[]));
+        folder.store.set_placeholder_tag(tag);
+        folder.get(a, None, "out");
+        folder.put(&name(3), &[]);
+        for (node, output) in [(a, "out"), (a, "new"), (b, "out")] {
+            node.ok(&["get", URL, "-o", output, "--max-age", "0"]);
+            assert_eq!(folder.missing(node, output), [""; 0], "{tag}");
+        }
+    }
+}

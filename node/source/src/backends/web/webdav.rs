@@ -5,7 +5,7 @@ use url::Url;
 
 use super::link_scope::{Folder, names_of};
 use crate::backends::xml::{self, Fields};
-use crate::listing::{Entry, PageMemoryBudget};
+use crate::listing::{Entry, PageMemoryBudget, listed_tag};
 use crate::response::failure::final_;
 
 /// Returns the entries of `folder`. Fails unless each record of `text` is the folder or lies in it.
@@ -66,8 +66,7 @@ fn entry(folder: &Folder, link: &Url, levels: usize, fields: &Fields) -> Option<
         entry.length = fields
             .get("getcontentlength")
             .and_then(|it| it.parse().ok());
-        let etag = fields.get("getetag").filter(|tag| !tag.starts_with("W/"));
-        entry.tag = etag.map(|etag| etag.trim_matches('"').to_owned());
+        entry.tag = listed_tag(fields.get("getetag"));
     }
     Some(entry)
 }
