@@ -31,6 +31,6 @@ pub(crate) async fn interruptible(
 
 /// The failure for Ctrl-C.
 pub(crate) fn interrupted() -> ExitError {
-    let what = "interrupted; verified data is kept, and the same command resumes";
+    let what = "interrupted; the same command resumes from the data that could be kept";
     ExitError::new(Exit::Interrupted, anyhow!(what))
 }

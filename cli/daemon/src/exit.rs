@@ -48,7 +48,7 @@ Exit codes:
     8  the source cannot be reached, or fails
     9  blocked by an operator, or a problem with the cluster or its key
    10  no peer has it: with --no-source, for a share, or while its hub is down
-  130  interrupted; verified data is kept, and the same command resumes";
+  130  interrupted; the same command resumes from the data that could be kept";
 
 impl Exit {
     /// Returns the numeric exit code.

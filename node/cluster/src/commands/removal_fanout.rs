@@ -201,6 +201,8 @@ impl HostRemoval {
 fn amount(files: u64, bytes: u64) -> String {
     match files {
         0 => size(bytes),
+        // A file that lies in a user's output frees no room.
+        _ if bytes == 0 => counted(files, "file"),
         _ => format!("{} ({})", counted(files, "file"), size(bytes)),
     }
 }
