@@ -145,7 +145,8 @@ pub(crate) async fn serve_or_redirect(
     // coordinator.
     let seen = named_version(&about);
     let dated = || validated_version(&about, told?);
-    let has_validator = about.contains_key(ETAG) || about.contains_key(LAST_MODIFIED);
+    let is_tag = |it: &HeaderValue| !it.to_str().is_ok_and(is_placeholder_tag);
+    let has_validator = about.get(ETAG).is_some_and(is_tag) || about.contains_key(LAST_MODIFIED);
     get.seen = seen
         .or_else(|| dated().filter(|_| !is_private))
         .or_else(|| (!has_validator).then_some(NO_VALIDATOR))

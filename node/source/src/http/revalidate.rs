@@ -76,6 +76,11 @@ fn has_content(answer: &ParsedResponse) -> bool {
 }
 
 fn is_same(meta: &Meta, answer: &ParsedResponse) -> bool {
+    // Releases up to 0.5.0 have named a version by such a tag, whatever its content was.
+    let tag = meta.validators.etag.as_deref();
+    if meta.digest.is_none() && tag.is_some_and(crate::is_placeholder_tag) {
+        return false;
+    }
     // A date names a version only together with the length.
     let tells_enough = meta.validators.etag.is_some() || answer.head.length.is_some();
     // The refusal of a range has no validator, but all empty files are equal.
