@@ -1,6 +1,6 @@
 //! The settings that can change while a node runs.
 //!
-//! Code that reads its setting where it uses it, from `DriverContext::settings` or [`Handle::settings`], follows every
+//! Code that reads its setting where it uses it, from `SharedHandles::settings` or [`Handle::settings`], follows every
 //! change by itself. State that derives from a setting is updated where the driver handles `Command::SettingsChanged`.
 //!
 //! [`Handle::settings`]: crate::Handle::settings

@@ -221,19 +221,16 @@ fn removed_images(record: &RecordStore, images: &[Share]) -> Vec<String> {
     let (blocked, served): (Vec<_>, Vec<_>) = images
         .iter()
         .partition(|it| check_blocks(policy, it).is_err());
-    let name_of = |share: &Share| Some(shown(share.name.as_ref()?.url().as_str()));
     let line = |share: &Share| {
-        let name = name_of(share)?;
-        let twin = served.iter().find(|it| it.label == share.label);
-        Some(
-            match twin.and_then(|it| name_of(it)).zip(share.label.as_ref()) {
-                Some((other, label)) => format!(
-                    "{name} is refused, but its image stays as {other}; to remove the image, block {}",
-                    label.digest()
-                ),
-                None => format!("the hosts remove {name}, so share it again if you unblock it"),
-            },
-        )
+        let name = shown(share.name.as_ref()?.url().as_str());
+        let is_kept = served.iter().any(|it| it.label == share.label);
+        Some(match share.label.as_ref().filter(|_| is_kept) {
+            Some(label) => format!(
+                "{name} is refused, but another tag keeps its image; to remove that, block {}",
+                label.digest()
+            ),
+            None => format!("the hosts remove {name}, so share it again if you unblock it"),
+        })
     };
     let lines: BTreeSet<_> = blocked.into_iter().filter_map(line).collect();
     lines.into_iter().collect()

@@ -12,36 +12,41 @@ use super::{Jobs, share_lookup};
 /// What a host has of the versions of one shared folder.
 #[derive(Debug)]
 pub(crate) struct CachedSharedFolder {
-    /// The files of its newest version that has a part here.
+    /// The files of its newest version that is whole here.
     pub(crate) files: usize,
     /// The cached parts of all its versions.
     pub(crate) parts: BTreeSet<TaskId>,
 }
 
-/// The shared folders of which a part `is_cached`, by their names. An image's parts are its files.
+/// The shared folders with a version whose every part `is_cached`, by their names. An image's parts are its files.
 pub(crate) fn cached(
     jobs: &Jobs,
     is_cached: impl Fn(TaskId) -> bool,
 ) -> BTreeMap<String, CachedSharedFolder> {
-    let mut folders = BTreeMap::<_, CachedSharedFolder>::new();
+    let mut folders = BTreeMap::<_, (Option<usize>, BTreeSet<_>)>::new();
     for (job, share) in share_lookup::all(jobs) {
         let name = job.spec.names.first();
         let Some(name) = name.filter(|_| share.address.is_folder && !share.is_image()) else {
             continue;
         };
         let tasks = job.files.iter().map(|it| it.task);
-        let parts: Vec<_> = tasks.filter(|it| is_cached(*it)).collect();
-        if !parts.is_empty() {
-            let folder = folders
-                .entry(shown(name))
-                .or_insert_with(|| CachedSharedFolder {
-                    files: share.files,
-                    parts: BTreeSet::new(),
-                });
-            folder.parts.extend(parts);
+        let here: Vec<_> = tasks.filter(|it| is_cached(*it)).collect();
+        let (files, parts) = folders.entry(shown(name)).or_default();
+        if !here.is_empty() && here.len() == job.files.len() {
+            files.get_or_insert(share.files);
         }
+        parts.extend(here);
     }
-    folders
+    let whole = |(name, (files, parts)): (_, (Option<_>, _))| {
+        Some((
+            name,
+            CachedSharedFolder {
+                files: files?,
+                parts,
+            },
+        ))
+    };
+    folders.into_iter().filter_map(whole).collect()
 }
 
 #[derive(Debug)]

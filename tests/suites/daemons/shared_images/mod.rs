@@ -163,7 +163,7 @@ fn no_host_has_a_blocked_tag_of_an_image_that_stays() {
     archive.share(a, "team/app:1");
     let digest = archive.share(a, "team/app:2");
     let said = a.ok(&["block", IMAGE]);
-    let stays = format!("stays as {REPOSITORY}:2; to remove the image, block {digest}");
+    let stays = format!("another tag keeps its image; to remove that, block {digest}");
     assert!(
         said.contains(&stays) && !said.contains("the hosts remove"),
         "{said}"
