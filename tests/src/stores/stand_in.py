@@ -23,6 +23,7 @@ import threading
 import time
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Self
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 KIND = sys.argv[1]
@@ -44,10 +45,10 @@ class Blob:
     sha256: str
     git: str
 
-    @staticmethod
-    def of(body: bytes) -> Blob:
+    @classmethod
+    def of(cls, body: bytes) -> Self:
         git = hashlib.sha1(b"blob %d\0" % len(body) + body)
-        return Blob(body, hashlib.md5(body).hexdigest(), hashlib.sha256(body).hexdigest(), git.hexdigest())
+        return cls(body, hashlib.md5(body).hexdigest(), hashlib.sha256(body).hexdigest(), git.hexdigest())
 
     def digest(self) -> str:
         return self.sha256 if len(self.body) >= LARGE else self.git
