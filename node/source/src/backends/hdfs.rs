@@ -112,7 +112,8 @@ impl Backend for Hdfs {
         cursor: Option<&'a str>,
     ) -> SourceFuture<'a, Page> {
         Box::pin(async move {
-            let query = [("op", Some("LISTSTATUS_BATCH")), ("startAfter", cursor)];
+            // Hadoop 3.5 ignores this name unless it is in lower case, as its own client writes it.
+            let query = [("op", Some("LISTSTATUS_BATCH")), ("startafter", cursor)];
             let listing: ListBatchReply = requester.json(operation(requester, &query)?).await?;
             let batch = listing.directory_listing;
             let all = batch.partial_listing.file_statuses.file_status;
