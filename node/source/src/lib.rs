@@ -359,23 +359,32 @@ impl Source {
                 Err(ReadError::Failed(SourceFailure::Refused { status: 403 }))
             );
             let has_begun = sink.flow.as_ref().is_some_and(ResponseMeter::has_begun);
-            if !is_forbidden || has_begun || !may_be_one_too_many(&gate, request, began, asked) {
+            if !is_forbidden || has_begun || !was_one_too_many(&gate, request, began, asked).await {
                 return outcome;
             }
         }
     }
 }
 
-/// Whether a 403 may mean only that a web server has too many connections. If so, the next request waits for its turn.
-fn may_be_one_too_many(gate: &Gate, request: &ReadRequest, began: Instant, asked: Instant) -> bool {
-    let (patience, only_for_parts) = match request.extent() {
+/// Whether a 403 may mean only that a web server has counted too many connections. If so, the next request waits for its turn.
+async fn was_one_too_many(
+    gate: &Gate,
+    request: &ReadRequest,
+    began: Instant,
+    asked: Instant,
+) -> bool {
+    let (patience, is_probe) = match request.extent() {
         _ if !is_web(&request.what.url) || request.role.is_optional() => return false,
         // The server has given this file before, so the caller has the right to it.
         Extent::Blocks { .. } => (FORBIDDEN_RANGE_PATIENCE, false),
         Extent::Probe => (FORBIDDEN_PROBE_PATIENCE, true),
         Extent::Validate { .. } => return false,
     };
-    !request.is_race && began.elapsed() < patience && gate.blame_crowd(asked, only_for_parts)
+    if request.is_race || began.elapsed() >= patience {
+        return false;
+    }
+    // The plain client has the same trouble with a first request right after another file, but makes no later one.
+    gate.blame_crowd(asked, is_probe) || !is_probe && gate.wait_for_release(asked).await
 }
 
 fn endpoint_of(url: &Url) -> Result<Endpoint, SourceFailure> {

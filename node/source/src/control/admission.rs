@@ -44,6 +44,8 @@ const MAX_STRIKES: u32 = 4;
 const MAX_QUOTA_STRIKES: u32 = 32;
 /// Open responses explain a refusal only if one has brought a head or a byte within this time.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
+/// A server may count a response for this long after this host has read its end, or has closed it.
+const RELEASE_TIME: Duration = Duration::from_secs(1);
 
 /// How long a request may wait for its server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -406,6 +408,12 @@ impl<T> Admission<T> {
         let served = &self.served[responder as usize];
         served.open > 0 && is_within(now, heard.max(self.last_served), PROGRESS_TIMEOUT)
             || served.last_end > Some(since)
+    }
+
+    /// When the server counts none of the responses that have ended any longer.
+    pub(super) fn released_at(&self) -> Option<Instant> {
+        let last_end = self.served.iter().filter_map(|it| it.last_end).max();
+        last_end.map(|at| at + RELEASE_TIME)
     }
 
     /// Ends the pauses of `caller`, because they came from a request that the server refuses for its own sake.

@@ -13,7 +13,7 @@ use hyper::body::{Body as _, Frame, SizeHint};
 use hyper::{Response, StatusCode};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::info;
 
 use super::Server;
@@ -203,6 +203,17 @@ impl Gate {
             admission.narrow(now, self.applicant.caller, None);
         }
         is_crowded
+    }
+
+    /// Waits until the server has freed the places of the responses that have ended. Returns `false` at once if it had done
+    /// so when a request was `asked`.
+    pub(crate) async fn wait_for_release(&self, asked: Instant) -> bool {
+        let released = self.server.controller.lock().admission.released_at();
+        let Some(released) = released.filter(|at| asked < *at) else {
+            return false;
+        };
+        sleep_until(released).await;
+        true
     }
 
     /// Waits for a place, for a request that `began` then. Returns `None` if an optional one finds none.

@@ -179,6 +179,36 @@ async fn a_mirror_that_went_away_is_replaced() {
 }
 
 #[tokio::test]
+async fn a_server_may_free_its_only_place_late() {
+    let (body, served) = (content(9 << 20), Mutex::new(None::<Instant>));
+    let copy = body.clone();
+    let server = Server::start(move |request| {
+        let mut served = served.lock().unwrap();
+        if served.is_some_and(|at| at.elapsed() < Duration::from_millis(900)) {
+            return status(403, &[]);
+        }
+        *served = Some(Instant::now());
+        good(request, &copy, "\"v1\"")
+    })
+    .await;
+    assert!(download(&source(), server.url("/")).await.unwrap() == body);
+}
+
+#[tokio::test]
+async fn a_refusal_that_lasts_is_asked_about_once_more() {
+    let (body, turn) = (content(9 << 20), AtomicUsize::new(0));
+    let server = Server::start(move |request| match turn.fetch_add(1, Ordering::Relaxed) {
+        0 => good(request, &body, "\"v1\""),
+        _ => status(403, &[]),
+    })
+    .await;
+    let failure = download(&source(), server.url("/")).await.unwrap_err();
+    assert_eq!(failure, SourceFailure::Refused { status: 403 });
+    // Each round asks with the condition, without it, and without the range.
+    assert!(server.asked().len() <= 1 + 2 * 3);
+}
+
+#[tokio::test]
 async fn reads_retry_until_the_backend_etag_matches() {
     let (body, turn) = (content(9 << 20), AtomicUsize::new(0));
     let copy = body.clone();
