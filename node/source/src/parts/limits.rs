@@ -17,7 +17,10 @@ const MIB: u64 = 1024 * 1024;
 /// At a server that is no store, a part has at least [`USUAL_PART_BYTES`]. A longer one takes at most this time, because
 /// other files may wait for its connection.
 const MAX_PART_TIME: Duration = Duration::from_secs(30);
-/// Such a part exceeds an equal share by that share divided by this. The last response brings what all others leave, and
+/// Long parts wait in memory, where they are of no use to the caller and are lost if the read ends. A read therefore gets
+/// their window only if its connections bring this many times the rate of one. On a link that other traffic fills, they gain less.
+const LONG_PARTS_GAIN: u64 = 5;
+/// A long part exceeds an equal share by that share divided by this. The last response brings what all others leave, and
 /// must not run alone at the end.
 const SURPLUS_DIVISOR: u64 = 25;
 /// At a store, a part takes about this time, within the bounds below. In a trial it takes half of it, which shows a rate.
@@ -155,14 +158,18 @@ impl ParallelRead<'_> {
         if is_early { ENDS_SOON } else { ENDS_SOON / 2 }
     }
 
-    /// The memory beyond which the read would get no faster.
+    /// The memory beyond which the read would get no faster, or would gain too little for it.
     fn useful_room(&self, advice: &ReadAllowance) -> u64 {
+        let for_source = bytes_in(advice.total_rate, LONG_TIME);
         if !self.is_store(advice) {
-            // Long parts need a long window.
-            return bytes_in(self.load.rate, LONG_TIME).max(2 * LEAST_WINDOW_BYTES);
+            let for_long_parts = bytes_in(self.load.rate, LONG_TIME).max(2 * LEAST_WINDOW_BYTES);
+            let single_rate = advice.single_rate.max(self.peak_single_rate);
+            if advice.total_rate >= LONG_PARTS_GAIN * single_rate {
+                return for_long_parts;
+            }
+            return for_source.clamp(LEAST_WINDOW_BYTES, for_long_parts);
         }
         let for_overlap = (self.range.end - self.range.start) / WINDOW_DIVISOR;
-        let for_source = bytes_in(advice.total_rate, LONG_TIME);
         let for_trial = bytes_in(advice.single_rate, 2 * PART_TIME);
         let for_cuts = bytes_in(advice.single_rate, advice.latency * WINDOW_LATENCIES);
         let for_receiver = bytes_in(self.load.rate, LONG_TIME / 2);

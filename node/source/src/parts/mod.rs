@@ -9,9 +9,9 @@
 //! is lost, and one response brings the rest.
 //!
 //! A web server, a registry or a hub may count requests, and refuse all later ones because a token has expired or a quota is used
-//! up. Each of its connections therefore gets about one part, and the last response reaches to the end of the range. That
-//! is cut only when all requests that replace it have brought bytes. A trial costs one such cut, so only a long read
-//! makes it.
+//! up. Each of its connections therefore gets about one part, if they gain enough for the memory that this takes. The last
+//! response reaches to the end of the range, and is cut only when all requests that replace it have brought bytes. A trial
+//! costs one such cut, so only a long read makes it.
 
 mod limits;
 mod part;
@@ -129,6 +129,8 @@ struct ParallelRead<'a> {
     /// The offset from which a long response may be cut for a trial.
     next_trial: u64,
     has_widened: bool,
+    /// The highest rate of one response while the read was wide. Later samples include responses that wait for room.
+    peak_single_rate: u64,
     load: ReceiverLoad,
     /// The start of the last silence that the receiver was told of.
     reported_stall: Option<Instant>,
@@ -199,6 +201,7 @@ impl<'a> ParallelRead<'a> {
             short_requests: 0,
             next_trial: range.start,
             has_widened: false,
+            peak_single_rate: 0,
             load: ReceiverLoad {
                 since: now,
                 blocked: Duration::ZERO,

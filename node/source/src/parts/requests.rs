@@ -34,6 +34,7 @@ impl ParallelRead<'_> {
         let shape = self.shape();
         if shape.is_wide() {
             self.short_requests = 0;
+            self.peak_single_rate = self.peak_single_rate.max(shape.rate);
         } else if shape.width == TargetConcurrency::One {
             self.next_trial = self.next_trial.max(self.delivered + BYTES_PER_CUT);
         }

@@ -64,6 +64,8 @@ struct Scene {
     rate: u64,
     link: u64,
     receiver: Option<u64>,
+    /// The number of other connections that share the link.
+    rivals: u64,
     memory: u64,
     latency: Duration,
     has_slow_start: bool,
@@ -77,6 +79,7 @@ const PACED: Scene = Scene {
     rate: 2 * MB,
     link: 25 * GB,
     receiver: None,
+    rivals: 0,
     memory: 2 * GB,
     latency: Duration::from_millis(30),
     has_slow_start: false,
@@ -193,7 +196,7 @@ impl Scene {
                 }
             };
             let bytes = (own.min(self.link / self.files) / 25).min(rest.end - rest.start);
-            let rate = own.min(self.link / counts.open.load(Relaxed));
+            let rate = own.min(self.link / (counts.open.load(Relaxed) + self.rivals));
             due = due.max(Instant::now() - Duration::from_millis(1)) + time_for(bytes, rate);
             sleep_until(due).await;
             let [at, length] =
@@ -373,6 +376,25 @@ async fn a_slow_disk_keeps_the_window_small() {
         ..PACED
     };
     assert!(scene.play().await.1.most_held.load(Relaxed) <= 350 * MB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_gain_keeps_the_window_small() {
+    for url in [WEB, DIRECT_LAYER] {
+        for rivals in [2, 3, 4] {
+            let scene = Scene {
+                url,
+                bytes: GB,
+                rate: 4 * MB,
+                link: 12 * MB,
+                rivals,
+                ..PACED
+            };
+            let (rate, counts) = scene.play().await;
+            assert!(rate >= 3 * scene.link / (1 + rivals) / 2);
+            assert!(counts.most_held.load(Relaxed) <= 80 * MB);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
