@@ -102,7 +102,7 @@ pub use self::unconditional_ranges::FileStat;
 
 /// Capacity of a read's channel, which the [budget](dfnode_base::memory_budget) counts on. The kernel does the reading ahead.
 const MAX_WAITING_EVENTS: usize = 1;
-/// For how long a later read of a file, and its first, is repeated after a 403 while the server is serving others.
+/// For how long a later read of a file, and its first, is repeated after a 403 that may concern only its connections.
 const FORBIDDEN_RANGE_PATIENCE: Duration = Duration::from_secs(30);
 const FORBIDDEN_PROBE_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -349,7 +349,7 @@ impl Source {
         if let Some(range) = parts::range_of(self, request, gate.server()) {
             return Box::pin(parts::read(self, request, range, gate, sink)).await;
         }
-        let began = Instant::now();
+        let (began, mut has_waited) = (Instant::now(), false);
         loop {
             sink.flow = Some(ResponseMeter::new(Arc::clone(gate.server())));
             let (endpoint, asked) = (endpoint_of(&request.what.url)?, Instant::now());
@@ -359,7 +359,10 @@ impl Source {
                 Err(ReadError::Failed(SourceFailure::Refused { status: 403 }))
             );
             let has_begun = sink.flow.as_ref().is_some_and(ResponseMeter::has_begun);
-            if !is_forbidden || has_begun || !was_one_too_many(&gate, request, began, asked).await {
+            if !is_forbidden
+                || has_begun
+                || !was_one_too_many(&gate, request, began, asked, &mut has_waited).await
+            {
                 return outcome;
             }
         }
@@ -367,11 +370,14 @@ impl Source {
 }
 
 /// Whether a 403 may mean only that a web server has counted too many connections. If so, the next request waits for its turn.
+///
+/// Unless the read `has_waited`, it also waits until the server has freed the places of the responses that have just ended.
 async fn was_one_too_many(
     gate: &Gate,
     request: &ReadRequest,
     began: Instant,
     asked: Instant,
+    has_waited: &mut bool,
 ) -> bool {
     let (patience, is_probe) = match request.extent() {
         _ if !is_web(&request.what.url) || request.role.is_optional() => return false,
@@ -383,8 +389,11 @@ async fn was_one_too_many(
     if request.is_race || began.elapsed() >= patience {
         return false;
     }
-    // The plain client has the same trouble with a first request right after another file, but makes no later one.
-    gate.blame_crowd(asked, is_probe) || !is_probe && gate.wait_for_release(asked).await
+    if gate.blame_crowd(asked, is_probe) {
+        return true;
+    }
+    // A probe's 403 is usually meant, and curl would get it at that moment too.
+    !is_probe && !std::mem::replace(has_waited, true) && gate.wait_for_release(asked).await
 }
 
 fn endpoint_of(url: &Url) -> Result<Endpoint, SourceFailure> {

@@ -205,7 +205,7 @@ async fn a_refusal_that_lasts_is_asked_about_once_more() {
     let failure = download(&source(), server.url("/")).await.unwrap_err();
     assert_eq!(failure, SourceFailure::Refused { status: 403 });
     // Each round asks with the condition, without it, and without the range.
-    assert!(server.asked().len() <= 1 + 2 * 3);
+    assert_eq!(server.asked().len(), 1 + 2 * 3);
 }
 
 #[tokio::test]
