@@ -31,6 +31,8 @@ pub(crate) struct ReadAllowance {
     pub(crate) single_rate: u64,
     /// The rate that the read can expect in all.
     pub(crate) total_rate: u64,
+    /// The rate of all reads from this server together.
+    pub(crate) server_rate: u64,
     pub(crate) latency: Duration,
     /// The memory that the read may reserve in all.
     pub(crate) room: u64,
@@ -69,11 +71,13 @@ impl ReservationGuard {
         controller.rates.advance(now);
         let (rates, found) = (&controller.rates, controller.rates.finding(now));
         let (memory, budget) = (&server.memory, self.resources.memory_bytes);
+        let server_rate = found.as_ref().map_or(0, |it| it.best_rate);
         let of_others = memory.reserved.load(Relaxed).saturating_sub(self.reserved);
         ReadAllowance {
             width: controller.width(now, self.gate.applicant, open, connections),
             single_rate: (found.as_ref()).map_or_else(|| rates.guess(), |it| it.single_rate),
-            total_rate: found.map_or(0, |it| it.best_rate / rates.reads as u64),
+            total_rate: server_rate / rates.reads as u64,
+            server_rate,
             latency: rates.latency(),
             room: (budget / memory.reads.load(Relaxed)).min(budget.saturating_sub(of_others)),
             is_store: controller.is_store,

@@ -18,7 +18,8 @@ const MIB: u64 = 1024 * 1024;
 /// other files may wait for its connection.
 const MAX_PART_TIME: Duration = Duration::from_secs(30);
 /// Long parts wait in memory, where they are of no use to the caller and are lost if the read ends. A read therefore gets
-/// their window only if its connections bring this many times the rate of one. On a link that other traffic fills, they gain less.
+/// their window only if all connections to its server bring this many times the rate of one. Where they only compete with
+/// other traffic for a full link, they seldom do.
 const LONG_PARTS_GAIN: u64 = 5;
 /// A long part exceeds an equal share by that share divided by this. The last response brings what all others leave, and
 /// must not run alone at the end.
@@ -164,7 +165,7 @@ impl ParallelRead<'_> {
         if !self.is_store(advice) {
             let for_long_parts = bytes_in(self.load.rate, LONG_TIME).max(2 * LEAST_WINDOW_BYTES);
             let single_rate = advice.single_rate.max(self.peak_single_rate);
-            if advice.total_rate >= LONG_PARTS_GAIN * single_rate {
+            if advice.server_rate >= LONG_PARTS_GAIN * single_rate {
                 return for_long_parts;
             }
             return for_source.clamp(LEAST_WINDOW_BYTES, for_long_parts);

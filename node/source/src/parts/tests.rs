@@ -615,6 +615,17 @@ async fn a_web_server_gets_about_one_request_for_each_connection() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn files_that_share_the_connections_keep_long_parts() {
+    let scene = Scene {
+        files: 8,
+        bytes: 500 * MB,
+        ..PACED
+    };
+    let requests = scene.play().await.1.requests.load(Relaxed);
+    assert!(requests <= scene.files * scene.bytes / (30 * MB));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_connections_to_a_web_server_finish_together() {
     for megabytes in (500..=1900).step_by(200) {
         let scene = Scene {
