@@ -180,14 +180,14 @@ async fn a_mirror_that_went_away_is_replaced() {
 
 #[tokio::test]
 async fn a_server_may_free_its_only_place_late() {
-    let (body, served) = (content(9 << 20), Mutex::new(None::<Instant>));
+    let (body, last) = (content(9 << 20), Mutex::new(None::<Instant>));
     let copy = body.clone();
     let server = Server::start(move |request| {
-        let mut served = served.lock().unwrap();
-        if served.is_some_and(|at| at.elapsed() < Duration::from_millis(900)) {
+        let mut last = last.lock().unwrap();
+        if last.is_some_and(|at| at.elapsed() < Duration::from_millis(900)) {
             return status(403, &[]);
         }
-        *served = Some(Instant::now());
+        *last = Some(Instant::now());
         good(request, &copy, "\"v1\"")
     })
     .await;
