@@ -72,6 +72,8 @@ pub use self::recovery::startup_tasks::StoredTasks;
 pub use self::source_metadata::About;
 #[doc(hidden)]
 pub use self::space::reservation_purpose::ReservationScope;
+#[doc(hidden)]
+pub use self::space::reserve::BaseGuard;
 pub use self::space::reserve::Pin;
 pub use self::space::retention_budget::SpaceLimits;
 pub use self::space::size_or_percent::{DEFAULT_SHARE_SPACE, Portion};

@@ -7,16 +7,17 @@
 //! 2. The version that the same task had before.
 //! 3. The last content of the same file at a hub, in any revision.
 //!
-//! A base counts as just used, but is evicted if a download needs its room; blocks then travel whole. After the
-//! download, a task's own earlier version stays as *superseded*, out of every caller's reach, until no peer has asked
-//! for a delta for five minutes. If it lies in a replaced output, the node holds that file open for so long.
+//! A base counts as just used, and ages like a regular file. It is still evicted if a download needs its room, and
+//! blocks then travel whole. After the download, a task's own earlier version stays as *superseded*, out of every
+//! caller's reach, until no peer has asked for a delta for five minutes. If it lies in a replaced output, the node holds
+//! that file open for so long.
 
 use std::collections::BTreeMap;
 
 use dfnode_api::get::Fetch;
 use dfnode_gossip::Now;
 use dfnode_source::hubs::HubPath;
-use dfnode_store::{TaskSummary, version_id};
+use dfnode_store::{BaseGuard, TaskSummary, version_id};
 use dfnode_tracker::{BlockIndex, BlockSet, MAX_SMALL_FILE_BYTES, Meta, TaskId, Want};
 use dfnode_transport::compression::{Base, BaseSearchScope, DeltaRequest};
 use tracing::debug;
@@ -37,6 +38,8 @@ pub(super) struct ChosenBase {
     length: u64,
     /// The blocks to ask for without a delta.
     failed: BlockSet,
+    /// Makes the new version's reservation evict other files first. A pin would take the room of other downloads.
+    _in_use: BaseGuard,
 }
 
 /// For each large file of a hub, the task of its last content, and when that was used. Every content is another task.
@@ -86,12 +89,11 @@ impl Tasks {
         let known = entry.base.take().filter(|known| known.name == name);
         let base = known.unwrap_or_else(|| {
             debug!(task = %task.short(), base = %name.task.short(), "asking peers for deltas");
-            // The new version's reservation then evicts other files first. A pin would take the room of other downloads.
-            self.context.store.touch(stored.task);
             Box::new(ChosenBase {
                 name,
                 length: stored.meta.layout.length().unwrap_or(0),
                 failed: BlockSet::new(),
+                _in_use: self.context.store.use_as_base(stored.task),
             })
         });
         entry.base = Some(base);

@@ -40,6 +40,8 @@ pub(super) struct Catalog {
     /// Tasks that this release cannot read and can only remove.
     newer: BTreeMap<TaskId, NewerTask>,
     pins: BTreeMap<TaskId, u32>,
+    /// For each base of deltas, how many downloads use it.
+    bases: BTreeMap<TaskId, u32>,
     protected: BTreeMap<TaskId, TaskHolds>,
     used_bytes: u64,
     protected_bytes: u64,
@@ -99,6 +101,7 @@ impl Catalog {
             compact_urls: UrlFilter::new(),
             newer: BTreeMap::new(),
             pins: BTreeMap::new(),
+            bases: BTreeMap::new(),
             protected: BTreeMap::new(),
             used_bytes: 0,
             protected_bytes: 0,
@@ -183,7 +186,8 @@ impl Catalog {
         }
         self.slots.peek(&task, |slot| {
             let is_evictable = is_free && slot.admitted && !self.pins.contains_key(&task);
-            let one = candidate(slot.entry.used_at_ms(), slot.standing.is_spare());
+            let is_spare = slot.standing.is_spare() && !self.bases.contains_key(&task);
+            let one = candidate(slot.entry.used_at_ms(), is_spare);
             (slot.entry.charge(), is_evictable.then_some(one))
         })
     }
@@ -483,7 +487,8 @@ impl Catalog {
         let slots = slots.map(|(task, slot)| (slot.entry.used_at_ms(), *task, used(slot)));
         let newer = newer().map(|(task, newer)| (newer.used_at_ms, task, newer.bytes));
         for (used_at_ms, task, bytes) in slots.chain(newer).filter(|it| !self.is_protected(it.1)) {
-            let is_spare = all.get(&task).is_some_and(|slot| slot.standing.is_spare());
+            let is_spare = all.get(&task).is_some_and(|slot| slot.standing.is_spare())
+                && !self.bases.contains_key(&task);
             let one = EvictionCandidate {
                 used_at_ms,
                 task,

@@ -134,6 +134,19 @@ impl Catalog {
         });
     }
 
+    /// Lets a task age like a regular file until the matching `release_base`.
+    pub(crate) fn use_as_base(&mut self, task: TaskId) {
+        self.change(task, |catalog| *catalog.bases.entry(task).or_insert(0) += 1);
+    }
+
+    pub(crate) fn release_base(&mut self, task: TaskId) {
+        self.change(task, |catalog| {
+            if let Some(count @ 2..) = catalog.bases.remove(&task) {
+                catalog.bases.insert(task, count - 1);
+            }
+        });
+    }
+
     /// Last-use times can be ahead of the clock.
     fn now_ms(&self) -> u64 {
         ambient::unix_millis().max(self.last_use_ms)

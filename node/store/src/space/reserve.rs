@@ -122,6 +122,18 @@ impl Store {
         self.inner().touch(task);
     }
 
+    /// Counts as a use of a task, which ages like a regular file while the guard lives, even if it is spare. Unlike a
+    /// pinned task, it is still evicted in its turn.
+    #[doc(hidden)]
+    pub fn use_as_base(&self, task: TaskId) -> BaseGuard {
+        self.inner().catalog().use_as_base(task);
+        self.touch(task);
+        BaseGuard {
+            inner: Arc::clone(self.inner()),
+            task,
+        }
+    }
+
     /// Records that a peer has supplied some of a task. It is then a spare copy, and evicted sooner, unless it is regular.
     #[doc(hidden)]
     pub fn note_copied(&self, task: TaskId) {
@@ -175,6 +187,27 @@ impl Store {
     pub fn evict_to_floors(&self, idle_floor: Portion) {
         let total = disk_bytes(&self.inner().folder).map_or(0, |(total, _)| total);
         self.inner().enforce_floor(idle_floor.of(total));
+    }
+}
+
+/// The result of [`Store::use_as_base`].
+#[must_use]
+pub struct BaseGuard {
+    inner: Arc<Inner>,
+    task: TaskId,
+}
+
+impl std::fmt::Debug for BaseGuard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BaseGuard")
+            .field("task", &self.task)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Drop for BaseGuard {
+    fn drop(&mut self) {
+        self.inner.catalog().release_base(self.task);
     }
 }
 

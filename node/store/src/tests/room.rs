@@ -41,6 +41,28 @@ async fn a_spare_copy_goes_first_until_its_fourth_use() {
 }
 
 #[tokio::test]
+async fn a_base_ages_like_a_regular_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let Opened { store, .. } = open(folder.path());
+    let (other, base, small) = (task(1), task(2), meta(Some(SIXTEEN), "\"1\""));
+    for task in [other, base] {
+        store.reserve(task, &small, About::default()).await.unwrap();
+    }
+    store.note_copied(base);
+    let guards = [store.use_as_base(base), store.use_as_base(base)];
+    for (task, idle_ms) in [(other, 100_000), (base, 10_000)] {
+        let at_ms = ambient::unix_millis() - idle_ms;
+        store.inner().catalog().set_used_at_ms(task, at_ms);
+    }
+    let victim = || store.inner().catalog().victim().unwrap().task;
+    for guard in guards {
+        assert_eq!(victim(), other);
+        drop(guard);
+    }
+    assert_eq!(victim(), base);
+}
+
+#[tokio::test]
 async fn a_spare_copy_stays_one_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let Opened { store, .. } = open(folder.path());
