@@ -21,9 +21,31 @@ const MAX_ROUNDS: u32 = 16;
 const MAX_ROUND: Duration = Duration::from_millis(400);
 /// With more reads than this, none tries a second request.
 pub(super) const MAX_READS_ON_TRIAL: usize = 64;
+/// A burst lasts for the gap before it divided by this.
+const BURST_DIVISOR: u32 = 8;
 
-/// When a response last brought bytes, and [`Rates::times`] then.
-pub(super) type LastBytes = (Instant, LevelTimes);
+/// A time, and [`Rates::times`] then.
+type Moment = (Instant, LevelTimes);
+
+/// The last burst of a response. A server that limits its rate may send a second's bytes at once, which arrive in many
+/// chunks. All of them belong to the gap before the burst.
+pub(super) struct Burst {
+    gap_began: Moment,
+    began: Instant,
+    last_chunk: Moment,
+}
+
+impl Burst {
+    /// Adds a chunk. Returns the gap before it if it begins a new burst, and otherwise zero.
+    fn add_chunk(&mut self, now: Instant, times: LevelTimes) -> Duration {
+        let previous = std::mem::replace(&mut self.last_chunk, (now, times));
+        if now - self.began <= (self.began - self.gap_began.0) / BURST_DIVISOR {
+            return Duration::ZERO;
+        }
+        (self.gap_began, self.began) = (previous, now);
+        now - previous.0
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Rates {
@@ -32,7 +54,7 @@ pub(super) struct Rates {
     pub(super) reads: usize,
     /// The number of responses that have sent bytes.
     flowing: u32,
-    /// The time for which their number has been at each level.
+    /// The time for which their number has been at each level, without warm-ups.
     times: LevelTimes,
     /// The end of the last sample.
     sampled: Option<Instant>,
@@ -113,9 +135,12 @@ impl Rates {
         let time = now - self.sampled.unwrap_or(now);
         if self.flowing > 0 {
             self.sampled = Some(now);
-            let level = level_of(self.flowing);
-            self.times[level] += time;
-            self.add(now, level, Sample::of_time(self.flowing, time));
+            let (level, sample) = (level_of(self.flowing), Sample::of_time(self.flowing, time));
+            self.samples.total = self.samples.total.plus(sample);
+            if self.samples.warm_up.is_none() {
+                self.times[level] += time;
+                self.samples.levels.add(now, level, sample);
+            }
         } else if self.reads == 0 && time > FORGET_AFTER + self.latency() {
             (self.samples, self.sampled) = Default::default();
         }
@@ -126,41 +151,39 @@ impl Rates {
         self.latency = Some((self.latency.unwrap_or(took) * 7 + took) / 8);
     }
 
-    /// Records bytes of the response whose `last` ones are given.
-    pub(super) fn on_bytes(&mut self, now: Instant, last: &mut Option<LastBytes>, bytes: usize) {
+    /// Records bytes of the response whose last `burst` is given.
+    pub(super) fn on_bytes(&mut self, now: Instant, burst: &mut Option<Burst>, bytes: usize) {
         self.heard = Some(now);
         self.advance(now);
-        let Some((then, before)) = last.replace((now, self.times)) else {
+        let Some(burst) = burst else {
+            *burst = Some(Burst {
+                gap_began: (now, self.times),
+                began: now,
+                last_chunk: (now, self.times),
+            });
             return self.begin_flow(now);
         };
-        if now == then {
-            let level = level_of(self.flowing);
-            self.add(now, level, Sample::of_bytes(bytes, Duration::ZERO));
+        let sample = Sample::of_bytes(bytes, burst.add_chunk(now, self.times));
+        let (samples, (then, before)) = (&mut self.samples, burst.gap_began);
+        samples.total = samples.total.plus(sample);
+        if now == then && samples.warm_up.is_none() {
+            samples.levels.add(now, level_of(self.flowing), sample);
         }
         // The bytes belong to the levels at which they were on their way.
-        let (gap, sample) = (now - then, Sample::of_bytes(bytes, now - then));
         for (level, before) in before.into_iter().enumerate() {
             let time = self.times[level].saturating_sub(before);
             if !time.is_zero() {
-                self.add(now, level, sample.part(time.div_duration_f64(gap)));
+                let share = time.div_duration_f64(now - then);
+                samples.levels.add(now, level, sample.part(share));
             }
         }
-        let warm_up = &mut self.samples.warm_up;
-        warm_up.take_if(|it| !it.goes_on(now, bytes as u64));
+        samples.warm_up.take_if(|it| !it.goes_on(now, bytes as u64));
     }
 
     /// Records the end of a response that has sent bytes.
     pub(super) fn on_end(&mut self, now: Instant) {
         self.advance(now);
         self.flowing -= 1;
-    }
-
-    fn add(&mut self, now: Instant, level: usize, sample: Sample) {
-        let samples = &mut self.samples;
-        samples.total = samples.total.plus(sample);
-        if samples.warm_up.is_none() {
-            samples.levels.add(now, level, sample);
-        }
     }
 
     fn begin_flow(&mut self, now: Instant) {

@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Server;
-use super::rates::LastBytes;
+use super::rates::Burst;
 use crate::events::SourceEvent;
 
 /// Measures one response, from its request until this is dropped.
 pub(crate) struct ResponseMeter {
     pub(crate) server: Arc<Server>,
-    last: Mutex<Option<LastBytes>>,
+    last: Mutex<Option<Burst>>,
 }
 
 impl ResponseMeter {

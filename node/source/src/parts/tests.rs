@@ -69,6 +69,8 @@ struct Scene {
     memory: u64,
     latency: Duration,
     has_slow_start: bool,
+    /// The server sends so many chunks at once, and then pauses to keep its rate.
+    burst: u64,
     fault: fn(&Asked) -> Option<Fault>,
 }
 
@@ -83,6 +85,7 @@ const PACED: Scene = Scene {
     memory: 2 * GB,
     latency: Duration::from_millis(30),
     has_slow_start: false,
+    burst: 1,
     fault: |_| None,
 };
 
@@ -180,7 +183,7 @@ impl Scene {
             gate.server().note_late_range();
             sleep(wait.saturating_sub(patience)).await;
         }
-        let (began, mut due) = (Instant::now(), Instant::now());
+        let (began, mut due, mut chunks) = (Instant::now(), Instant::now(), 0);
         while !rest.is_empty() {
             let own = if matches!(fault, Some(Fault::Crawls)) {
                 self.rate / 200
@@ -198,7 +201,10 @@ impl Scene {
             let bytes = (own.min(self.link / self.files) / 25).min(rest.end - rest.start);
             let rate = own.min(self.link / (counts.open.load(Relaxed) + self.rivals));
             due = due.max(Instant::now() - Duration::from_millis(1)) + time_for(bytes, rate);
-            sleep_until(due).await;
+            if chunks % self.burst == 0 {
+                sleep_until(due).await;
+            }
+            chunks += 1;
             let [at, length] =
                 [rest.start % PERIOD, bytes].map(|it| usize::try_from(it).unwrap_or(0));
             rest.start += bytes;
@@ -611,6 +617,14 @@ async fn a_web_server_gets_about_one_request_for_each_connection() {
             );
             assert!(total >= gain * rate && requests <= 2 * open + 2 && open <= 33);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_web_server_that_sends_in_bursts_gets_parts() {
+    for burst in (5..=50).step_by(5) {
+        let scene = Scene { burst, ..PACED };
+        assert!(scene.play().await.0 >= 10 * scene.rate, "{burst} chunks");
     }
 }
 
