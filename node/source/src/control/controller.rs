@@ -105,27 +105,30 @@ impl<T> Controller<T> {
         open: usize,
         connections: usize,
     ) -> TargetConcurrency {
-        let (reads, found) = (self.rates.reads.max(1), self.rates.finding(now));
+        let (undivided, found) = (self.rates.undivided_reads, self.rates.finding(now));
+        let reads = (self.rates.reads - undivided).max(1);
+        let left_of = |all: usize| all.saturating_sub(undivided).max(1);
+        let share_of = |all| left_of(all).div_ceil(reads);
         let usual = if self.is_store {
             connections
         } else {
             connections.min(MAX_WEB_CONNECTIONS)
         };
         let (allowed, free) = self.admission.optional_places(now, applicant);
-        let most = (usual.min(allowed) / reads).min(open.max(1).saturating_add(free));
+        let most = (left_of(usual.min(allowed)) / reads).min(open.max(1).saturating_add(free));
         match found.map_or(TargetConcurrency::Unmeasured, |it| it.width) {
             _ if most <= 1 || self.is_cold(now) => TargetConcurrency::One,
             TargetConcurrency::Unmeasured | TargetConcurrency::Trial
-                if reads > MAX_READS_ON_TRIAL =>
+                if self.rates.reads > MAX_READS_ON_TRIAL =>
             {
                 TargetConcurrency::One
             }
-            TargetConcurrency::Settled(all) if all <= reads => TargetConcurrency::One,
-            TargetConcurrency::Growing(all) if all.div_ceil(reads) < most => {
-                TargetConcurrency::Growing(all.div_ceil(reads))
+            TargetConcurrency::Settled(all) if left_of(all) <= reads => TargetConcurrency::One,
+            TargetConcurrency::Growing(all) if share_of(all) < most => {
+                TargetConcurrency::Growing(share_of(all))
             }
             TargetConcurrency::Growing(all) | TargetConcurrency::Settled(all) => {
-                TargetConcurrency::Settled(all.div_ceil(reads).min(most))
+                TargetConcurrency::Settled(share_of(all).min(most))
             }
             width @ (TargetConcurrency::Unmeasured
             | TargetConcurrency::Trial

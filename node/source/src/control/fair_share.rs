@@ -47,6 +47,7 @@ pub(crate) struct ReservationGuard {
     pub(crate) gate: Gate,
     resources: ReadResources,
     reserved: u64,
+    is_undivided: bool,
 }
 
 impl ReservationGuard {
@@ -60,6 +61,7 @@ impl ReservationGuard {
             gate,
             resources,
             reserved: 0,
+            is_undivided: false,
         }
     }
 
@@ -85,6 +87,13 @@ impl ReservationGuard {
         }
     }
 
+    /// Leaves this read's share of the width to the others, because it will not use more than one request.
+    pub(crate) fn keep_one_request(&mut self) {
+        if !std::mem::replace(&mut self.is_undivided, true) {
+            self.gate.server.controller.lock().rates.undivided_reads += 1;
+        }
+    }
+
     /// Sets the bytes that this read has reserved.
     pub(crate) fn reserve(&mut self, bytes: u64) {
         let change = bytes.wrapping_sub(std::mem::replace(&mut self.reserved, bytes));
@@ -96,6 +105,8 @@ impl Drop for ReservationGuard {
     fn drop(&mut self) {
         self.reserve(0);
         self.gate.server.memory.reads.fetch_sub(1, Relaxed);
-        self.gate.server.controller.lock().rates.reads -= 1;
+        let rates = &mut self.gate.server.controller.lock().rates;
+        rates.reads -= 1;
+        rates.undivided_reads -= usize::from(self.is_undivided);
     }
 }

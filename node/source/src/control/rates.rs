@@ -52,6 +52,8 @@ pub(super) struct Rates {
     samples: Samples,
     /// The number of long reads.
     pub(super) reads: usize,
+    /// How many of them will not use more than one request.
+    pub(super) undivided_reads: usize,
     /// The number of responses that have sent bytes.
     flowing: u32,
     /// The time for which their number has been at each level, without warm-ups.

@@ -114,6 +114,10 @@ impl ParallelRead<'_> {
                 allowed => allowed.min(MAX_SHARED_BYTES),
             });
         }
+        if self.is_short() && from + bytes == self.range.end {
+            // A short read is never cut.
+            self.share.keep_one_request();
+        }
         let is_long = !is_shared && (takes_all || shape.width == TargetConcurrency::One);
         self.push(from..from + bytes, from, RequestKind::Needed, is_long);
     }

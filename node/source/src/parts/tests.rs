@@ -629,6 +629,22 @@ async fn a_web_server_that_sends_in_bursts_gets_parts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_short_file_takes_no_share_of_the_connections() {
+    let [long, short] = [GB, 20 * MB].map(|bytes| Scene { bytes, ..PACED });
+    let servers = ServerControllers::default();
+    // This lets the long read know the width from its start.
+    PACED.read_file(&servers, &Arc::default()).await;
+    let (counts, of_short) = (Arc::default(), Arc::default());
+    tokio::join!(
+        short.read_file(&servers, &of_short),
+        long.read_file(&servers, &counts)
+    );
+    let rate = long.bytes * 1000 / counts.first_millis.load(Relaxed);
+    assert!(rate >= 25 * long.rate, "{rate} B/s");
+    assert!(counts.most_open.load(Relaxed) + of_short.most_open.load(Relaxed) <= 33);
+}
+
+#[tokio::test(start_paused = true)]
 async fn files_that_share_the_connections_keep_long_parts() {
     let scene = Scene {
         files: 8,
