@@ -31,7 +31,7 @@ type Moment = (Instant, LevelTimes);
 /// chunks. All of them belong to the gap before the burst.
 pub(super) struct Burst {
     gap_began: Moment,
-    began: Instant,
+    began: Moment,
     last_chunk: Moment,
 }
 
@@ -39,10 +39,10 @@ impl Burst {
     /// Adds a chunk. Returns the gap before it if it begins a new burst, and otherwise zero.
     fn add_chunk(&mut self, now: Instant, times: LevelTimes) -> Duration {
         let previous = std::mem::replace(&mut self.last_chunk, (now, times));
-        if now - self.began <= (self.began - self.gap_began.0) / BURST_DIVISOR {
+        if now - self.began.0 <= (self.began.0 - self.gap_began.0) / BURST_DIVISOR {
             return Duration::ZERO;
         }
-        (self.gap_began, self.began) = (previous, now);
+        (self.gap_began, self.began) = (previous, (now, times));
         now - previous.0
     }
 }
@@ -160,22 +160,23 @@ impl Rates {
         let Some(burst) = burst else {
             *burst = Some(Burst {
                 gap_began: (now, self.times),
-                began: now,
+                began: (now, self.times),
                 last_chunk: (now, self.times),
             });
             return self.begin_flow(now);
         };
         let sample = Sample::of_bytes(bytes, burst.add_chunk(now, self.times));
-        let (samples, (then, before)) = (&mut self.samples, burst.gap_began);
+        let ((then, before), (began, after)) = (burst.gap_began, burst.began);
+        let samples = &mut self.samples;
         samples.total = samples.total.plus(sample);
-        if now == then && samples.warm_up.is_none() {
+        if began == then && samples.warm_up.is_none() {
             samples.levels.add(now, level_of(self.flowing), sample);
         }
         // The bytes belong to the levels at which they were on their way.
         for (level, before) in before.into_iter().enumerate() {
-            let time = self.times[level].saturating_sub(before);
+            let time = after[level].saturating_sub(before);
             if !time.is_zero() {
-                let share = time.div_duration_f64(now - then);
+                let share = time.div_duration_f64(began - then);
                 samples.levels.add(now, level, sample.part(share));
             }
         }

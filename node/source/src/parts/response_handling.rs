@@ -79,7 +79,7 @@ impl ParallelRead<'_> {
     }
 
     /// Gives up the end of a response once all parts that replace it have brought bytes, or those parts if it has got to the
-    /// cut before the first of them has any. That is what a cold cache does, and such a part would never catch up.
+    /// cut and the first of them is late. That is what a cold cache does, and such a part would never catch up.
     pub(super) fn judge_cut(&mut self) {
         let Some(cut) = self.cut else { return };
         let first = self.parts.partition_point(|part| part.range.start < cut);
@@ -90,10 +90,16 @@ impl ParallelRead<'_> {
             if let Some(replaced) = replaced {
                 self.parts[replaced].cut(cut);
             }
-        } else if is_passed && !self.has_widened && !self.parts[first].has_delivered() {
+        } else if is_passed && !self.has_widened && self.is_late(&self.parts[first]) {
             self.share.gate.server().note_late_range();
             self.abandon_cold_cut();
         }
+    }
+
+    /// Whether a part should have brought bytes by now. One burst of another response may pass a cut sooner.
+    fn is_late(&self, part: &Part) -> bool {
+        let patience = self.share.gate.server().range_patience();
+        !part.has_delivered() && part.request.asked.elapsed() >= patience
     }
 
     /// Each further request to a cold cache would cost its source a copy.

@@ -203,6 +203,8 @@ impl Scene {
             due = due.max(Instant::now() - Duration::from_millis(1)) + time_for(bytes, rate);
             if chunks % self.burst == 0 {
                 sleep_until(due).await;
+            } else {
+                sleep(Duration::from_millis(1)).await;
             }
             chunks += 1;
             let [at, length] =
@@ -622,9 +624,21 @@ async fn a_web_server_gets_about_one_request_for_each_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn a_web_server_that_sends_in_bursts_gets_parts() {
-    for burst in (5..=50).step_by(5) {
-        let scene = Scene { burst, ..PACED };
-        assert!(scene.play().await.0 >= 10 * scene.rate, "{burst} chunks");
+    // nginx sends up to a second's bytes at once, which are 25 chunks, and now and then twice as many.
+    for burst in (2..=25).chain([50]) {
+        for rate in [MB / 2, MB, 2 * MB, 8 * MB] {
+            let bytes = 200 * rate;
+            let scene = Scene {
+                bytes,
+                rate,
+                burst,
+                ..PACED
+            };
+            assert!(
+                scene.play().await.0 >= 5 * rate,
+                "{burst} chunks at {rate} B/s"
+            );
+        }
     }
 }
 
