@@ -1,4 +1,4 @@
-//! Divides a server's width and the host's memory equally among the long reads.
+//! Divides a server's width and the host's memory among the long reads.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -11,7 +11,7 @@
 //! A web server, a registry or a hub may count requests, and refuse all later ones because a token has expired or a quota is used
 //! up. Each of its connections therefore gets about one part, if they gain enough for the memory that this takes. The last
 //! response reaches to the end of the range, and is cut only when all requests that replace it have brought bytes. A trial
-//! costs one such cut, so only a long read makes it.
+//! costs one such cut, so only a long read makes it. If the trial is much the slower of the two responses, it is ended instead.
 
 mod limits;
 mod part;
@@ -121,6 +121,8 @@ struct ParallelRead<'a> {
     parts: VecDeque<Part>,
     /// The offset at which a response is cut, once all parts from there on have brought bytes.
     cut: Option<u64>,
+    /// How far that response had got when those parts were requested.
+    received_at_cut: u64,
     target: PartEndpoint,
     /// The requests that were made only so that some response reaches to the end.
     requests_for_rest: u32,
@@ -196,6 +198,7 @@ impl<'a> ParallelRead<'a> {
             delivered_at: now,
             parts: VecDeque::new(),
             cut: None,
+            received_at_cut: range.start,
             target: PartEndpoint::default(),
             requests_for_rest: 0,
             short_requests: 0,

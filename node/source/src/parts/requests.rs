@@ -167,7 +167,7 @@ impl ParallelRead<'_> {
             return;
         }
         if let Some((cut, last)) = cut.zip(self.parts.back_mut()) {
-            last.held_to = last.held_to.max(cut);
+            (last.held_to, self.received_at_cut) = (last.held_to.max(cut), last.received);
         }
         (self.cut, self.next_trial) = (cut, self.delivered + self.trial_distance());
         self.has_widened |= shape.is_wide();

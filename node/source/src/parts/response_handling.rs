@@ -19,6 +19,10 @@ const SILENT_AFTER: Duration = Duration::from_secs(5);
 const SILENT_LATENCIES: u32 = 4;
 /// A part crawls if it has only the usual rate divided by this, for the same time, while a later one is complete.
 const CRAWL_DIVISOR: u64 = 8;
+/// A trial lags if it has brought less than the response beside it divided by this.
+const LAG_DIVISOR: u64 = 2;
+/// It has so many usual response times for TCP's slow start.
+const SLOW_START_LATENCIES: u32 = 8;
 /// A new redirect target that fails sooner has not expired, but refuses the width.
 const MIN_TARGET_LIFE: Duration = Duration::from_secs(1);
 
@@ -78,28 +82,51 @@ impl ParallelRead<'_> {
         }
     }
 
-    /// Gives up the end of a response once all parts that replace it have brought bytes, or those parts if it has got to the
-    /// cut and the first of them is late. That is what a cold cache does, and such a part would never catch up.
+    /// Gives up the end of a response once all parts that replace it have brought bytes, and keep up with it. If it has got to
+    /// the cut and the first of them is late, as at a cold cache, or still lags, it gives up those parts instead.
     pub(super) fn judge_cut(&mut self) {
         let Some(cut) = self.cut else { return };
         let first = self.parts.partition_point(|part| part.range.start < cut);
         let replaced = first.checked_sub(1);
         let is_passed = replaced.is_some_and(|it| self.parts[it].received > cut);
-        if self.parts.range(first..).all(Part::has_delivered) {
+        let have_delivered = self.parts.range(first..).all(Part::has_delivered);
+        if have_delivered && !replaced.is_some_and(|it| self.outruns_replacement(it)) {
             self.cut = None;
             if let Some(replaced) = replaced {
                 self.parts[replaced].cut(cut);
             }
         } else if is_passed && !self.has_widened && self.is_late(&self.parts[first]) {
+            if self.parts[first].has_delivered() {
+                return self.abandon_cut();
+            }
             self.share.gate.server().note_late_range();
             self.abandon_cold_cut();
         }
     }
 
-    /// Whether a part should have brought bytes by now. One burst of another response may pass a cut sooner.
+    /// Whether the part at `index` is much faster than the trial that is to replace it. A connection that begins on a full link
+    /// leaves slow start early. Far from the server, it would then need many seconds to fill the link alone.
+    fn outruns_replacement(&self, index: usize) -> bool {
+        let (part, Some(trial)) = (&self.parts[index], self.parts.get(index + 1)) else {
+            return false;
+        };
+        let meanwhile = part.received.saturating_sub(self.received_at_cut);
+        !self.has_widened
+            && part.is_long
+            && part.is_open()
+            && trial.received - trial.range.start < meanwhile / LAG_DIVISOR
+            && !self.shape().is_wide()
+    }
+
+    /// Whether a part should have brought bytes by now, or else should have left slow start. One burst of another response may
+    /// pass a cut sooner.
     fn is_late(&self, part: &Part) -> bool {
-        let patience = self.share.gate.server().range_patience();
-        !part.has_delivered() && part.request.asked.elapsed() >= patience
+        let mut waited = part.request.asked.elapsed();
+        if part.has_delivered() {
+            let latency = self.share.advice(self.open_parts()).latency;
+            waited = waited.saturating_sub(latency * SLOW_START_LATENCIES);
+        }
+        waited >= self.share.gate.server().range_patience()
     }
 
     /// Each further request to a cold cache would cost its source a copy.

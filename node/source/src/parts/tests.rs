@@ -50,6 +50,8 @@ enum Fault {
     NoHead,
     FallsSilent,
     Crawls,
+    /// The connection has left slow start early, and has a fifth of the rate.
+    Lags,
     Breaks,
     /// The head comes at once, and the body when a cache has fetched all bytes before it.
     ColdCache,
@@ -187,6 +189,8 @@ impl Scene {
         while !rest.is_empty() {
             let own = if matches!(fault, Some(Fault::Crawls)) {
                 self.rate / 200
+            } else if matches!(fault, Some(Fault::Lags)) {
+                self.rate / 5
             } else {
                 // TCP's slow start doubles ten packets with each round trip.
                 let rounds = began.elapsed().as_millis() / self.latency.as_millis();
@@ -215,7 +219,7 @@ impl Scene {
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,
-                Some(Fault::Crawls | Fault::ColdCache) | None => {}
+                Some(Fault::Crawls | Fault::Lags | Fault::ColdCache) | None => {}
                 Some(_) => break,
             }
         }
@@ -709,5 +713,37 @@ async fn slow_start_is_no_reason_for_a_trial() {
             1,
             "{millis} ms"
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_does_not_give_way_to_a_slower_one() {
+    for url in [WEB, LAYER, DIRECT_LAYER] {
+        for millis in [30, 100, 200] {
+            let scene = Scene {
+                url,
+                bytes: 2 * GB,
+                rate: 50 * MB,
+                latency: Duration::from_millis(millis),
+                fault: |it| (it.number > 0).then_some(Fault::Lags),
+                ..PACED
+            };
+            let (rate, _) = scene.play().await;
+            assert!(rate >= scene.rate * 98 / 100, "{url} at {millis} ms");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_at_a_distant_server_outlasts_its_slow_start() {
+    for (millis, rate) in [(100, 15 * MB), (100, 5 * MB), (200, 5 * MB)] {
+        let scene = Scene {
+            bytes: 600 * MB,
+            rate,
+            latency: Duration::from_millis(millis),
+            has_slow_start: true,
+            ..PACED
+        };
+        assert!(scene.play().await.0 >= 2 * rate, "{millis} ms");
     }
 }
