@@ -205,7 +205,7 @@ impl ParallelRead<'_> {
         let has_full_socket = last.received >= last.held_to && self.parts.len() > 1;
         let drained = if has_full_socket { USUAL_PART_BYTES } else { 0 };
         let kept = shape.part_bytes.max(drained);
-        let is_worth_it = missing > kept + shape.part_bytes
+        let is_worth_it = missing > kept + shape.part_bytes / 2
             && !self.is_short()
             && (shape.window >= 2 * USUAL_PART_BYTES || shape.limit == self.range.end);
         // A cut ends `is_long`. Before that, a long part may be held to its end like a short one.

@@ -747,3 +747,19 @@ async fn a_trial_at_a_distant_server_outlasts_its_slow_start() {
         assert!(scene.play().await.0 >= 2 * rate, "{millis} ms");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_last_response_brings_no_two_parts_alone() {
+    for megabytes in (60..=200).step_by(10) {
+        let scene = Scene {
+            bytes: megabytes * MB,
+            rate: MB,
+            link: 9 * MB,
+            burst: 25,
+            ..PACED
+        };
+        let millis = scene.play().await.1.first_millis.load(Relaxed);
+        let least = scene.bytes * 1000 / scene.link;
+        assert!(millis <= least + 6000, "{megabytes} MB");
+    }
+}
