@@ -119,7 +119,7 @@ struct ParallelRead<'a> {
     delivered_at: Instant,
     /// In the order of their ranges, without gaps.
     parts: VecDeque<Part>,
-    /// The offset at which a response is cut, once all parts from there on have brought bytes.
+    /// The offset at which a response is to be cut, if the parts from there on prove able to replace it.
     cut: Option<u64>,
     /// How far that response had got when those parts were requested.
     received_at_cut: u64,

@@ -82,20 +82,20 @@ impl ParallelRead<'_> {
         }
     }
 
-    /// Gives up the end of a response once all parts that replace it have brought bytes, and keep up with it. If it has got to
-    /// the cut and the first of them is late, as at a cold cache, or still lags, it gives up those parts instead.
+    /// Gives up the end of a response once all parts that replace it have brought bytes. A trial must also keep up with it. If
+    /// the response has passed the cut and the trial is over, that is given up instead. Without any bytes, it has met a cold cache.
     pub(super) fn judge_cut(&mut self) {
         let Some(cut) = self.cut else { return };
         let first = self.parts.partition_point(|part| part.range.start < cut);
         let replaced = first.checked_sub(1);
         let is_passed = replaced.is_some_and(|it| self.parts[it].received > cut);
         let have_delivered = self.parts.range(first..).all(Part::has_delivered);
-        if have_delivered && !replaced.is_some_and(|it| self.outruns_replacement(it)) {
+        if have_delivered && !replaced.is_some_and(|it| self.outruns_trial(it)) {
             self.cut = None;
             if let Some(replaced) = replaced {
                 self.parts[replaced].cut(cut);
             }
-        } else if is_passed && !self.has_widened && self.is_late(&self.parts[first]) {
+        } else if is_passed && !self.has_widened && self.is_over(&self.parts[first]) {
             if self.parts[first].has_delivered() {
                 return self.abandon_cut();
             }
@@ -104,29 +104,30 @@ impl ParallelRead<'_> {
         }
     }
 
-    /// Whether the part at `index` is much faster than the trial that is to replace it. A connection that begins on a full link
+    /// Whether the part at `index` is better than the trial that is to replace it. A connection that begins on a full link
     /// leaves slow start early. Far from the server, it would then need many seconds to fill the link alone.
-    fn outruns_replacement(&self, index: usize) -> bool {
+    fn outruns_trial(&self, index: usize) -> bool {
         let (part, Some(trial)) = (&self.parts[index], self.parts.get(index + 1)) else {
             return false;
         };
+        if self.has_widened || !part.is_long || part.is_broken() {
+            return false;
+        }
         let meanwhile = part.received.saturating_sub(self.received_at_cut);
-        !self.has_widened
-            && part.is_long
-            && part.is_open()
-            && trial.received - trial.range.start < meanwhile / LAG_DIVISOR
-            && !self.shape().is_wide()
+        let lags = trial.received - trial.range.start < meanwhile / LAG_DIVISOR;
+        // Once further connections are known to pay, the link is not full.
+        trial.is_broken() || part.received > trial.received || lags && !self.shape().is_wide()
     }
 
-    /// Whether a part should have brought bytes by now, or else should have left slow start. One burst of another response may
-    /// pass a cut sooner.
-    fn is_late(&self, part: &Part) -> bool {
-        let mut waited = part.request.asked.elapsed();
-        if part.has_delivered() {
-            let latency = self.share.advice(self.open_parts()).latency;
-            waited = waited.saturating_sub(latency * SLOW_START_LATENCIES);
+    /// Whether a trial has had its time: to bring bytes, and then to show a gain. One burst of another response may pass a cut
+    /// sooner.
+    fn is_over(&self, trial: &Part) -> bool {
+        let (waited, server) = (trial.request.asked.elapsed(), self.share.gate.server());
+        if !trial.has_delivered() {
+            return waited >= server.range_patience();
         }
-        waited >= self.share.gate.server().range_patience()
+        let slow_start = self.share.advice(self.open_parts()).latency * SLOW_START_LATENCIES;
+        self.shape().is_wide() || waited.saturating_sub(slow_start) >= server.range_patience()
     }
 
     /// Each further request to a cold cache would cost its source a copy.

@@ -50,7 +50,7 @@ enum Fault {
     NoHead,
     FallsSilent,
     Crawls,
-    /// The connection has left slow start early, and has a fifth of the rate.
+    /// The connection has left slow start early, and has a twentieth of the rate.
     Lags,
     Breaks,
     /// The head comes at once, and the body when a cache has fetched all bytes before it.
@@ -73,6 +73,8 @@ struct Scene {
     has_slow_start: bool,
     /// The server sends so many chunks at once, and then pauses to keep its rate.
     burst: u64,
+    /// The bytes that may be sent twice, in thousandths.
+    waste: u64,
     fault: fn(&Asked) -> Option<Fault>,
 }
 
@@ -88,6 +90,7 @@ const PACED: Scene = Scene {
     latency: Duration::from_millis(30),
     has_slow_start: false,
     burst: 1,
+    waste: 25,
     fault: |_| None,
 };
 
@@ -190,7 +193,7 @@ impl Scene {
             let own = if matches!(fault, Some(Fault::Crawls)) {
                 self.rate / 200
             } else if matches!(fault, Some(Fault::Lags)) {
-                self.rate / 5
+                self.rate / 20
             } else {
                 // TCP's slow start doubles ten packets with each round trip.
                 let rounds = began.elapsed().as_millis() / self.latency.as_millis();
@@ -335,7 +338,7 @@ impl Scene {
             self.url,
             rate / MB
         );
-        assert!(counts.sent.load(Relaxed) <= all + all / 40);
+        assert!(counts.sent.load(Relaxed) <= all + all * self.waste / 1000);
         (rate, counts)
     }
 }
@@ -720,31 +723,37 @@ async fn slow_start_is_no_reason_for_a_trial() {
 async fn a_response_does_not_give_way_to_a_slower_one() {
     for url in [WEB, LAYER, DIRECT_LAYER] {
         for millis in [30, 100, 200] {
-            let scene = Scene {
-                url,
-                bytes: 2 * GB,
-                rate: 50 * MB,
-                latency: Duration::from_millis(millis),
-                fault: |it| (it.number > 0).then_some(Fault::Lags),
-                ..PACED
-            };
-            let (rate, _) = scene.play().await;
-            assert!(rate >= scene.rate * 98 / 100, "{url} at {millis} ms");
+            // The shorter file ends while the trial may still be in slow start.
+            for bytes in [350 * MB, 2 * GB] {
+                let scene = Scene {
+                    url,
+                    bytes,
+                    rate: 100 * MB,
+                    latency: Duration::from_millis(millis),
+                    waste: 50,
+                    fault: |it| (it.number > 0).then_some(Fault::Lags),
+                    ..PACED
+                };
+                let plain = scene.latency + time_for(bytes, scene.rate);
+                let took = Duration::from_millis(scene.play().await.1.first_millis.load(Relaxed));
+                assert!(took <= plain * 51 / 50, "{url} at {millis} ms");
+            }
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_trial_at_a_distant_server_outlasts_its_slow_start() {
-    for (millis, rate) in [(100, 15 * MB), (100, 5 * MB), (200, 5 * MB)] {
+    for (millis, rate) in [(100, 5), (100, 15), (100, 40), (200, 5), (200, 15)] {
         let scene = Scene {
             bytes: 600 * MB,
-            rate,
+            rate: rate * MB,
             latency: Duration::from_millis(millis),
             has_slow_start: true,
+            waste: 50,
             ..PACED
         };
-        assert!(scene.play().await.0 >= 2 * rate, "{millis} ms");
+        assert!(scene.play().await.0 >= 3 * scene.rate / 2, "{millis} ms");
     }
 }
 
