@@ -1,8 +1,8 @@
 //! Reads a long range over as many connections as pay, because stores and CDNs limit the rate of each.
 //!
 //! Parts are requested ahead, wait in memory, and are delivered in order. The server's [controller](crate::control) gives
-//! the width. `limits` finds the lengths, `requests` chooses the ranges, and `response_handling` handles refusals and
-//! silence.
+//! the width. `limits` finds the lengths, `requests` chooses the ranges, `cut` decides which response goes on, and
+//! `response_handling` handles refusals and silence.
 //!
 //! A response that is ended early has wasted all that is on its way. So a read from a store
 //! begins with a short request, and tries a second one beside it for the bytes that follow. If that does not pay, nothing
@@ -13,6 +13,7 @@
 //! response reaches to the end of the range, and is cut only when all requests that replace it have brought bytes. A trial
 //! costs one such cut, so only a long read makes it. If the trial is much the slower of the two responses, it is ended instead.
 
+mod cut;
 mod limits;
 mod part;
 mod request_kind;

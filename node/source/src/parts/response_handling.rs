@@ -18,11 +18,7 @@ use crate::response::retry_after::Pause;
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 const SILENT_LATENCIES: u32 = 4;
 /// A part crawls if it has only the usual rate divided by this, for the same time, while a later one is complete.
-const CRAWL_DIVISOR: u64 = 8;
-/// A trial lags if it has brought less than the response beside it divided by this.
-const LAG_DIVISOR: u64 = 2;
-/// It has so many usual response times for TCP's slow start.
-const SLOW_START_LATENCIES: u32 = 8;
+pub(super) const CRAWL_DIVISOR: u64 = 8;
 /// A new redirect target that fails sooner has not expired, but refuses the width.
 const MIN_TARGET_LIFE: Duration = Duration::from_secs(1);
 
@@ -79,67 +75,6 @@ impl ParallelRead<'_> {
             self.target.has_served_extra = true;
         } else {
             self.target.found.get_or_insert_with(Instant::now);
-        }
-    }
-
-    /// Gives up the end of a response once all parts that replace it have brought bytes. A trial must also keep up with it. If
-    /// the response has passed the cut and the trial is over, that is given up instead. Without any bytes, it has met a cold cache.
-    pub(super) fn judge_cut(&mut self) {
-        let Some(cut) = self.cut else { return };
-        let first = self.parts.partition_point(|part| part.range.start < cut);
-        let replaced = first.checked_sub(1);
-        let is_passed = replaced.is_some_and(|it| self.parts[it].received > cut);
-        let have_delivered = self.parts.range(first..).all(Part::has_delivered);
-        if have_delivered && !replaced.is_some_and(|it| self.outruns_trial(it)) {
-            self.cut = None;
-            if let Some(replaced) = replaced {
-                self.parts[replaced].cut(cut);
-            }
-        } else if is_passed && !self.has_widened && self.is_over(&self.parts[first]) {
-            if self.parts[first].has_delivered() {
-                return self.abandon_cut();
-            }
-            self.share.gate.server().note_late_range();
-            self.abandon_cold_cut();
-        }
-    }
-
-    /// Whether the part at `index` is better than the trial that is to replace it. A connection that begins on a full link
-    /// leaves slow start early. Far from the server, it would then need many seconds to fill the link alone.
-    fn outruns_trial(&self, index: usize) -> bool {
-        let (part, Some(trial)) = (&self.parts[index], self.parts.get(index + 1)) else {
-            return false;
-        };
-        if self.has_widened || !part.is_long || part.is_broken() {
-            return false;
-        }
-        let meanwhile = part.received.saturating_sub(self.received_at_cut);
-        let lags = trial.received - trial.range.start < meanwhile / LAG_DIVISOR;
-        // Once further connections are known to pay, the link is not full.
-        trial.is_broken() || part.received > trial.received || lags && !self.shape().is_wide()
-    }
-
-    /// Whether a trial has had its time: to bring bytes, and then to show a gain. One burst of another response may pass a cut
-    /// sooner.
-    fn is_over(&self, trial: &Part) -> bool {
-        let (waited, server) = (trial.request.asked.elapsed(), self.share.gate.server());
-        if !trial.has_delivered() {
-            return waited >= server.range_patience();
-        }
-        let slow_start = self.share.advice(self.open_parts()).latency * SLOW_START_LATENCIES;
-        self.shape().is_wide() || waited.saturating_sub(slow_start) >= server.range_patience()
-    }
-
-    /// Each further request to a cold cache would cost its source a copy.
-    fn abandon_cold_cut(&mut self) {
-        self.target.is_narrow |= self.cut.is_some() && !self.shape().is_store;
-        self.abandon_cut();
-    }
-
-    /// Lets the response that was to be cut go on instead.
-    fn abandon_cut(&mut self) {
-        if let Some(cut) = self.cut.take() {
-            self.parts.retain(|part| part.range.start < cut);
         }
     }
 

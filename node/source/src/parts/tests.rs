@@ -52,6 +52,8 @@ enum Fault {
     Crawls,
     /// The connection has left slow start early, and has a twentieth of the rate.
     Lags,
+    /// It has half of the rate until a further request is made, which looks like that request's gain.
+    Recovers,
     Breaks,
     /// The head comes at once, and the body when a cache has fetched all bytes before it.
     ColdCache,
@@ -194,6 +196,8 @@ impl Scene {
                 self.rate / 200
             } else if matches!(fault, Some(Fault::Lags)) {
                 self.rate / 20
+            } else if matches!(fault, Some(Fault::Recovers)) && counts.requests.load(Relaxed) == 1 {
+                self.rate / 2
             } else {
                 // TCP's slow start doubles ten packets with each round trip.
                 let rounds = began.elapsed().as_millis() / self.latency.as_millis();
@@ -222,7 +226,7 @@ impl Scene {
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,
-                Some(Fault::Crawls | Fault::Lags | Fault::ColdCache) | None => {}
+                Some(Fault::Crawls | Fault::Lags | Fault::Recovers | Fault::ColdCache) | None => {}
                 Some(_) => break,
             }
         }
@@ -739,6 +743,27 @@ async fn a_response_does_not_give_way_to_a_slower_one() {
                 assert!(took <= plain * 51 / 50, "{url} at {millis} ms");
             }
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crawling_trial_gets_no_credit_for_a_gain() {
+    for millis in [30, 100, 200] {
+        let scene = Scene {
+            bytes: 2 * GB,
+            rate: 100 * MB,
+            latency: Duration::from_millis(millis),
+            fault: |it| {
+                Some(if it.number == 0 {
+                    Fault::Recovers
+                } else {
+                    Fault::Lags
+                })
+            },
+            ..PACED
+        };
+        let (rate, counts) = scene.play().await;
+        assert!(rate >= scene.rate * 9 / 10 && counts.requests.load(Relaxed) == 2);
     }
 }
 
