@@ -4,7 +4,7 @@
 //! read a file from the source keeps it as usual, while the *spare* copies that others took from peers age faster. Each
 //! host knows where its blocks came from, so the rule needs neither a message nor the list of members.
 //!
-//! The file that has been idle for longest goes first, but a *spare copy* ages 64 times as fast.
+//! The file that has been idle for longest goes first, but a *spare copy* ages 64 times as fast, unless it is a delta's base.
 //! A copy is spare if peers supplied it. The host that read the last block from the source, or more than seven eighths
 //! of the file, keeps it as usual. So one copy of a rollout outlasts the others, and peers find it like any idle file.
 //! If that host leaves, no other takes its place.
