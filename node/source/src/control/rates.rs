@@ -21,8 +21,9 @@ const MAX_ROUNDS: u32 = 16;
 const MAX_ROUND: Duration = Duration::from_millis(400);
 /// With more reads than this, none tries a second request.
 pub(super) const MAX_READS_ON_TRIAL: usize = 64;
-/// A burst lasts for the gap before it divided by this.
+/// A burst lasts for the gap before it divided by this, within the bound below. A pause of the receiver is a gap too.
 const BURST_DIVISOR: u32 = 8;
+const MAX_BURST: Duration = Duration::from_millis(250);
 
 /// A time, and [`Rates::times`] then.
 type Moment = (Instant, LevelTimes);
@@ -39,7 +40,8 @@ impl Burst {
     /// Adds a chunk. Returns the gap before it if it begins a new burst, and otherwise zero.
     fn add_chunk(&mut self, now: Instant, times: LevelTimes) -> Duration {
         let previous = std::mem::replace(&mut self.last_chunk, (now, times));
-        if now - self.began.0 <= (self.began.0 - self.gap_began.0) / BURST_DIVISOR {
+        let gap = self.began.0 - self.gap_began.0;
+        if now - self.began.0 <= MAX_BURST.min(gap / BURST_DIVISOR) {
             return Duration::ZERO;
         }
         (self.gap_began, self.began) = (previous, (now, times));
@@ -153,13 +155,21 @@ impl Rates {
         self.latency = Some((self.latency.unwrap_or(took) * 7 + took) / 8);
     }
 
-    /// Records bytes of the response whose last `burst` is given.
-    pub(super) fn on_bytes(&mut self, now: Instant, burst: &mut Option<Burst>, bytes: usize) {
-        self.heard = Some(now);
+    /// Records bytes of a response, which was `asked` for at that time, and whose last `burst` is given.
+    pub(super) fn on_bytes(
+        &mut self,
+        now: Instant,
+        asked: Instant,
+        burst: &mut Option<Burst>,
+        bytes: usize,
+    ) {
+        let silent_since = self.heard.replace(now).map_or(asked, |it| it.max(asked));
         self.advance(now);
         let Some(burst) = burst else {
+            // While no response flows, no level counts the time, so none gets the burst that follows.
+            let gap_began = if self.flowing == 0 { silent_since } else { now };
             *burst = Some(Burst {
-                gap_began: (now, self.times),
+                gap_began: (gap_began, self.times),
                 began: (now, self.times),
                 last_chunk: (now, self.times),
             });
@@ -169,6 +179,7 @@ impl Rates {
         let ((then, before), (began, after)) = (burst.gap_began, burst.began);
         let samples = &mut self.samples;
         samples.total = samples.total.plus(sample);
+        // These bytes had no gap to share.
         if began == then && samples.warm_up.is_none() {
             samples.levels.add(now, level_of(self.flowing), sample);
         }
@@ -205,5 +216,39 @@ impl Rates {
                 last_rate: None,
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_first_burst_is_no_rate() {
+        let (mut rates, start) = (
+            Rates {
+                reads: 1,
+                ..Rates::default()
+            },
+            Instant::now(),
+        );
+        let at = |millis: u64| start + Duration::from_millis(millis);
+        // A server sends 2 MB once a second. A probe takes two bursts, and the read of the rest begins with the third.
+        for (asked, seconds) in [(0, 0..2), (1020, 2..6)] {
+            let mut burst = None;
+            for second in seconds.clone() {
+                for chunk in 0..20 {
+                    rates.on_bytes(at(1000 * second + chunk), at(asked), &mut burst, 100_000);
+                }
+                if second + 1 < seconds.end {
+                    let later = at(1000 * second + 300);
+                    rates.advance(later);
+                    let rate = rates.finding(later).map_or(0, |it| it.single_rate);
+                    assert!(rate < 4_000_000, "{rate} B/s in second {second}");
+                }
+            }
+            rates.on_end(at(1000 * seconds.end - 980));
+        }
+        assert!(rates.finding(at(5020)).unwrap().single_rate >= 1_900_000);
     }
 }

@@ -12,6 +12,7 @@ use crate::events::SourceEvent;
 /// Measures one response, from its request until this is dropped.
 pub(crate) struct ResponseMeter {
     pub(crate) server: Arc<Server>,
+    asked: Instant,
     last: Mutex<Option<Burst>>,
 }
 
@@ -19,6 +20,7 @@ impl ResponseMeter {
     pub(crate) fn new(server: Arc<Server>) -> Self {
         Self {
             server,
+            asked: Instant::now(),
             last: Mutex::default(),
         }
     }
@@ -31,7 +33,7 @@ impl ResponseMeter {
         if let SourceEvent::Bytes(bytes) = event {
             let (mut controller, mut last) = (self.server.controller.lock(), self.last.lock());
             let rates = &mut controller.rates;
-            rates.on_bytes(Instant::now(), &mut last, bytes.len());
+            rates.on_bytes(Instant::now(), self.asked, &mut last, bytes.len());
         }
     }
 }
