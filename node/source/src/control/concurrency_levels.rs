@@ -158,7 +158,8 @@ impl Levels {
     pub(super) fn add(&mut self, now: Instant, level: usize, sample: Sample) {
         let level = &mut self.0[level];
         level.seen = Some(now);
-        if level.current.seconds >= PERIOD_SECONDS {
+        // A period ends with a gap. One that ended with a burst would have a burst too many, and stay as the peak.
+        if level.current.seconds >= PERIOD_SECONDS && sample.weighted_gaps > 0.0 {
             let recent = level.recent();
             let is_beaten = |(peak, at): (Sample, Instant)| {
                 peak.rate() <= recent.rate() || now - at >= RETRIAL_AFTER

@@ -251,4 +251,21 @@ mod tests {
         }
         assert!(rates.finding(at(5020)).unwrap().single_rate >= 1_900_000);
     }
+
+    #[test]
+    fn a_steady_rate_in_bursts_leaves_no_higher_peak() {
+        for gap in (500..=1100).step_by(7) {
+            let (mut rates, mut burst, start) = (Rates::default(), None, Instant::now());
+            // The server sends 1 MB/s. The last look comes just before a burst.
+            for millis in 0..10 * gap {
+                let now = start + Duration::from_millis(millis);
+                if millis % gap < 20 {
+                    rates.on_bytes(now, start, &mut burst, 50 * usize::try_from(gap).unwrap());
+                }
+                rates.advance(now);
+            }
+            let rate = rates.finding(start).unwrap().single_rate;
+            assert!(rate <= 1_050_000, "{rate} B/s with gaps of {gap} ms");
+        }
+    }
 }
