@@ -32,9 +32,8 @@ impl ParallelRead<'_> {
             && self.is_over(old, trial)
         {
             if trial.has_delivered() {
-                // Whatever gain the server's rates show, it was not this trial's. One that lacked room has proved nothing.
-                let had_room = trial.received < trial.held_to;
-                self.target.is_narrow |= had_room && self.trails(old, trial, CRAWL_DIVISOR);
+                // Whatever gain the server's rates show, it was not this trial's.
+                self.target.is_narrow |= self.trails(old, trial, CRAWL_DIVISOR);
                 self.abandon_cut();
             } else {
                 // At a cold cache, such a part would never catch up.
