@@ -126,13 +126,22 @@ struct RateAtConcurrency {
     current: Sample,
     previous: Sample,
     seen: Option<Instant>,
-    /// The best recent periods, and their end.
+    /// The best rate that has lately held for two periods, and their end.
     peak: Option<(Sample, Instant)>,
 }
 
 impl RateAtConcurrency {
     fn recent(&self) -> Sample {
         self.current.plus(self.previous)
+    }
+
+    /// The slower of the two periods, which no single burst has inflated.
+    fn slower_period(&self) -> Sample {
+        if self.previous.seconds > 0.0 && self.previous.rate() < self.current.rate() {
+            self.previous
+        } else {
+            self.current
+        }
     }
 
     /// The sample to compare with other levels. A dip, as when the receiver pauses, must not make those look better.
@@ -160,12 +169,12 @@ impl Levels {
         level.seen = Some(now);
         // A period ends with a gap. One that ended with a burst would have a burst too many, and stay as the peak.
         if level.current.seconds >= PERIOD_SECONDS && sample.weighted_gaps > 0.0 {
-            let recent = level.recent();
+            let held = level.slower_period();
             let is_beaten = |(peak, at): (Sample, Instant)| {
-                peak.rate() <= recent.rate() || now - at >= RETRIAL_AFTER
+                peak.rate() <= held.rate() || now - at >= RETRIAL_AFTER
             };
-            if recent.counts() && level.peak.is_none_or(is_beaten) {
-                level.peak = Some((recent, now));
+            if held.counts() && level.peak.is_none_or(is_beaten) {
+                level.peak = Some((held, now));
             }
             level.previous = std::mem::take(&mut level.current);
         }

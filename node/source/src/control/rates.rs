@@ -268,4 +268,18 @@ mod tests {
             assert!(rate <= 1_050_000, "{rate} B/s with gaps of {gap} ms");
         }
     }
+
+    #[test]
+    fn one_burst_too_many_leaves_no_higher_peak() {
+        let (mut rates, mut burst, start) = (Rates::default(), None, Instant::now());
+        for millis in 0..10_000 {
+            let now = start + Duration::from_millis(millis);
+            if millis % 1000 < 20 {
+                let bytes = if millis / 1000 == 4 { 100_000 } else { 50_000 };
+                rates.on_bytes(now, start, &mut burst, bytes);
+            }
+            rates.advance(now);
+        }
+        assert!(rates.finding(start).unwrap().single_rate <= 1_050_000);
+    }
 }
