@@ -125,6 +125,8 @@ impl Sample {
 struct RateAtConcurrency {
     current: Sample,
     previous: Sample,
+    /// The time since the last bytes. It joins a period together with the bytes that end it.
+    gap: Sample,
     seen: Option<Instant>,
     /// The best rate that has lately held for two periods, and their end.
     peak: Option<(Sample, Instant)>,
@@ -132,7 +134,7 @@ struct RateAtConcurrency {
 
 impl RateAtConcurrency {
     fn recent(&self) -> Sample {
-        self.current.plus(self.previous)
+        self.current.plus(self.previous).plus(self.gap)
     }
 
     /// The slower of the two periods, which no single burst has inflated.
@@ -167,7 +169,11 @@ impl Levels {
     pub(super) fn add(&mut self, now: Instant, level: usize, sample: Sample) {
         let level = &mut self.0[level];
         level.seen = Some(now);
-        // A period ends with a gap. One that ended with a burst would have a burst too many, and stay as the peak.
+        level.gap = level.gap.plus(sample);
+        if sample.bytes == 0.0 {
+            return;
+        }
+        // A period ends only between two bursts.
         if level.current.seconds >= PERIOD_SECONDS && sample.weighted_gaps > 0.0 {
             let held = level.slower_period();
             let is_beaten = |(peak, at): (Sample, Instant)| {
@@ -178,7 +184,7 @@ impl Levels {
             }
             level.previous = std::mem::take(&mut level.current);
         }
-        level.current = level.current.plus(sample);
+        level.current = level.current.plus(std::mem::take(&mut level.gap));
     }
 
     /// Returns `None` until a level counts.

@@ -244,7 +244,7 @@ mod tests {
                     let later = at(1000 * second + 300);
                     rates.advance(later);
                     let rate = rates.finding(later).map_or(0, |it| it.single_rate);
-                    assert!(rate < 4_000_000, "{rate} B/s in second {second}");
+                    assert!(rate <= 2_100_000, "{rate} B/s in second {second}");
                 }
             }
             rates.on_end(at(1000 * seconds.end - 980));
@@ -253,19 +253,20 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_rate_in_bursts_leaves_no_higher_peak() {
+    fn bursts_never_seem_faster_than_they_are() {
         for gap in (500..=1100).step_by(7) {
             let (mut rates, mut burst, start) = (Rates::default(), None, Instant::now());
-            // The server sends 1 MB/s. The last look comes just before a burst.
+            // The server sends 1 MB/s.
             for millis in 0..10 * gap {
                 let now = start + Duration::from_millis(millis);
                 if millis % gap < 20 {
                     rates.on_bytes(now, start, &mut burst, 50 * usize::try_from(gap).unwrap());
                 }
                 rates.advance(now);
+                let rate = rates.finding(now).map_or(0, |it| it.single_rate);
+                assert!(rate <= 1_050_000, "{rate} B/s with gaps of {gap} ms");
             }
-            let rate = rates.finding(start).unwrap().single_rate;
-            assert!(rate <= 1_050_000, "{rate} B/s with gaps of {gap} ms");
+            assert!(rates.finding(start).unwrap().single_rate >= 950_000);
         }
     }
 
