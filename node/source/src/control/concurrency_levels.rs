@@ -128,7 +128,7 @@ struct RateAtConcurrency {
     /// The time since the last bytes. It joins a period together with the bytes that end it.
     gap: Sample,
     seen: Option<Instant>,
-    /// The best rate that has lately held for two periods, and their end.
+    /// The best recent result of [`Self::slower_period`], and its time.
     peak: Option<(Sample, Instant)>,
 }
 
@@ -137,7 +137,7 @@ impl RateAtConcurrency {
         self.current.plus(self.previous).plus(self.gap)
     }
 
-    /// The slower of the two periods, which no single burst has inflated.
+    /// The slower of the two periods, or the only one. A burst too many inflates only one of two.
     fn slower_period(&self) -> Sample {
         if self.previous.seconds > 0.0 && self.previous.rate() < self.current.rate() {
             self.previous
@@ -173,7 +173,7 @@ impl Levels {
         if sample.bytes == 0.0 {
             return;
         }
-        // A period ends only between two bursts.
+        // A period ends only where some response begins a burst.
         if level.current.seconds >= PERIOD_SECONDS && sample.weighted_gaps > 0.0 {
             let held = level.slower_period();
             let is_beaten = |(peak, at): (Sample, Instant)| {
@@ -239,7 +239,7 @@ mod tests {
         const STEP: Duration = Duration::from_millis(100);
         let (mut levels, mut now) = (Levels::default(), Instant::now());
         let mut observe = |responses, bytes_of_each: usize, steps| {
-            let bytes = Sample::of_bytes(bytes_of_each * responses as usize, Duration::ZERO);
+            let bytes = Sample::of_bytes(bytes_of_each * responses as usize, STEP);
             for _ in 0..steps {
                 now += STEP;
                 let sample = Sample::of_time(responses, STEP).plus(bytes);

@@ -1,7 +1,8 @@
 //! Decides whether a response ends at its cut, or the parts that were to replace it are dropped.
 //!
-//! A wide read cuts once all those parts have brought bytes. A trial must also be about as fast as the response. A connection
-//! that begins on a full link leaves slow start early, and far from the server it needs many seconds to fill the link alone.
+//! A wide read cuts once all those parts have brought bytes. A trial must also keep up with the response, or have paid. A
+//! connection that begins on a full link leaves slow start early, and far from the server it needs many seconds to fill the link
+//! alone.
 
 use super::ParallelRead;
 use super::part::Part;
@@ -43,7 +44,7 @@ impl ParallelRead<'_> {
         }
     }
 
-    /// Whether the read loses nothing if `trial` goes on instead of `old`.
+    /// Whether `trial` may go on instead of `old`. A short or broken `old` would end anyway.
     fn may_replace(&self, old: &Part, trial: &Part) -> bool {
         if !old.is_long || old.is_broken() {
             return true;

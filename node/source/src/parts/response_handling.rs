@@ -31,7 +31,7 @@ pub(super) struct PartEndpoint {
     /// When a response came from there, unless it has refused a request since.
     found: Option<Instant>,
     has_served_extra: bool,
-    /// Whether it refuses all further parts, as a URL does that works once.
+    /// Whether further parts are useless, as at a URL that works once, or after a trial that crawled.
     pub(super) is_narrow: bool,
     /// When a further request last failed in a way that may pass.
     failed: Option<Instant>,
