@@ -72,7 +72,9 @@ impl ParallelRead<'_> {
             return waited >= patience;
         }
         let slow_start = self.share.advice(self.open_parts()).latency * SLOW_START_LATENCIES;
-        waited.saturating_sub(slow_start) >= patience || self.has_paid(old, trial)
+        // Without room it is not read, and would only fill its socket with bytes that come twice.
+        let is_full = trial.received >= trial.held_to;
+        is_full || waited.saturating_sub(slow_start) >= patience || self.has_paid(old, trial)
     }
 
     /// Each further request to a cold cache would cost its source a copy.

@@ -52,6 +52,8 @@ enum Fault {
     Crawls,
     /// The connection has left slow start early, and has a twentieth of the rate.
     Lags,
+    /// It has a third of the rate.
+    Trails,
     /// It has half of the rate until a further request is made, which looks like that request's gain.
     Recovers,
     Breaks,
@@ -75,6 +77,8 @@ struct Scene {
     has_slow_start: bool,
     /// The server sends so many chunks at once, and then pauses to keep its rate.
     burst: u64,
+    /// The chunks that fit into a socket that is not read.
+    socket_chunks: usize,
     /// The bytes that may be sent twice, in thousandths.
     waste: u64,
     fault: fn(&Asked) -> Option<Fault>,
@@ -92,6 +96,7 @@ const PACED: Scene = Scene {
     latency: Duration::from_millis(30),
     has_slow_start: false,
     burst: 1,
+    socket_chunks: 1,
     waste: 25,
     fault: |_| None,
 };
@@ -196,6 +201,8 @@ impl Scene {
                 self.rate / 200
             } else if matches!(fault, Some(Fault::Lags)) {
                 self.rate / 20
+            } else if matches!(fault, Some(Fault::Trails)) {
+                self.rate / 3
             } else if matches!(fault, Some(Fault::Recovers)) && counts.requests.load(Relaxed) == 1 {
                 self.rate / 2
             } else {
@@ -226,7 +233,14 @@ impl Scene {
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,
-                Some(Fault::Crawls | Fault::Lags | Fault::Recovers | Fault::ColdCache) | None => {}
+                Some(
+                    Fault::Crawls
+                    | Fault::Lags
+                    | Fault::Trails
+                    | Fault::Recovers
+                    | Fault::ColdCache,
+                )
+                | None => {}
                 Some(_) => break,
             }
         }
@@ -268,7 +282,7 @@ impl Scene {
                 counts.most_open.fetch_max(asked.open + 1, Relaxed);
                 (asked, Open(Arc::clone(&counts), range.clone()))
             };
-            let (sender, events) = mpsc::channel(1);
+            let (sender, events) = mpsc::channel(self.socket_chunks);
             let sink = sink(sender, Some(ResponseMeter::new(Arc::clone(&server))));
             let mut request = request.clone();
             request.role = role;
@@ -779,6 +793,22 @@ async fn a_trial_at_a_distant_server_outlasts_its_slow_start() {
             ..PACED
         };
         assert!(scene.play().await.0 >= 3 * scene.rate / 2, "{millis} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overtaken_trial_does_not_fill_its_socket() {
+    for millis in [300, 400] {
+        let scene = Scene {
+            bytes: GB,
+            rate: 40 * MB,
+            latency: Duration::from_millis(millis),
+            socket_chunks: 100,
+            waste: 50,
+            fault: |it| (it.number > 0).then_some(Fault::Trails),
+            ..PACED
+        };
+        assert!(scene.play().await.0 >= scene.rate * 9 / 10, "{millis} ms");
     }
 }
 
