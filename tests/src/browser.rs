@@ -28,6 +28,12 @@ pub struct Browser<'lab> {
 
 impl<'lab> Browser<'lab> {
     pub fn start(host: &'lab Host) -> Self {
+        // Chromium fails its requests when an address changes, as the link-local one does a second or two after the lab's start.
+        wait_until("the host's addresses", || {
+            let mut list = host.command("ip");
+            let listed = list.args(["-6", "address", "show", "tentative"]).output();
+            listed.unwrap().stdout.is_empty()
+        });
         // In a namespace of their own, the browser's processes end with the driver.
         let mut command = host.command("unshare");
         command.args(["--pid", "--fork", "--mount-proc", "--kill-child"]);
@@ -136,12 +142,17 @@ impl<'lab> Browser<'lab> {
 
     /// The errors of scripts and of the security policy since the last call. Failed requests are left out.
     pub fn errors(&self) -> Vec<Value> {
-        let log = self.post("/se/log", &json!({"type": "browser"}));
+        let log = self.log();
         let lines = log.as_array().unwrap().iter();
         lines
             .filter(|it| it["source"] != "network")
             .cloned()
             .collect()
+    }
+
+    /// All errors since the last call.
+    fn log(&self) -> Value {
+        self.post("/se/log", &json!({"type": "browser"}))
     }
 
     /// The element may not be there yet, or be replaced between two requests.
@@ -160,7 +171,7 @@ impl<'lab> Browser<'lab> {
             if began.elapsed() > TIMEOUT {
                 self.screenshot("failure");
                 let text = self.run("return document.body.innerText");
-                panic!("no {what} in {text}; errors: {:?}", self.errors());
+                panic!("no {what} in {text}; errors: {}", self.log());
             }
             thread::sleep(Duration::from_millis(50));
         }
