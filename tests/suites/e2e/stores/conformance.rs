@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use dfnode_testkit::skip::skip_unless_ci;
+use dfnode_testkit::skip::{postpone_until_alone, skip_unless_ci};
 use dfnode_tests::checks::{ONE_COPY, as_float};
 use dfnode_tests::cluster::{Cluster, Node, Options, summary};
 use dfnode_tests::files::{noise, sha256, sha256_of};
@@ -72,6 +72,10 @@ fn conforms(kind: Kind) {
     };
     if !is_short && !tool(&format!("{folder}.done")).exists() {
         return skip_unless_ci("needs the servers that DFNODE_FULL=1 .ci/store-tools installs");
+    }
+    if kind == Kind::Helper {
+        // On busy processors a host may take over while a chunk is on its way, and a helper's chunk cannot be cancelled.
+        postpone_until_alone();
     }
     let Some((lab, _turn)) = super::lab(4) else {
         return;
