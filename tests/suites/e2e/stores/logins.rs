@@ -196,8 +196,10 @@ fn a_paced_store_is_read_over_many_connections() {
         return;
     };
     let (store, cluster) = (Store::start(&lab, Kind::PacedS3), Cluster::start(&lab));
-    let (node, content) = (&cluster.nodes()[0], noise(1, 150_000_001));
+    let (node, content) = (&cluster.nodes()[0], noise(1, 60_000_001));
     store.put(&[("file", &content)]);
+    // A debug build on a busy machine must be faster than one connection, or further ones rightly do not pay.
+    store.run(node, &format!("curl -fsS -X PUT {ENDPOINT}/rate/5000000"));
     for flag in ["", "--source-only"] {
         let seen = store.log().len();
         store.run(node, &format!("dfnode get $URL/file {flag}"));
@@ -207,7 +209,6 @@ fn a_paced_store_is_read_over_many_connections() {
             .lines()
             .map(|line| line.rsplit(' ').next().unwrap().parse().unwrap())
             .collect();
-        // Whether more than the first trial's parts pay depends on the load of this machine.
         assert!(
             lengths.len() > 6 && lengths.iter().sum::<usize>() == content.len(),
             "{log}"
