@@ -1,8 +1,8 @@
 //! Decides whether a response ends at its cut, or the parts that were to replace it are dropped.
 //!
-//! A wide read cuts once all those parts have brought bytes. A trial must also keep up with the response, or have paid. A
-//! connection that begins on a full link leaves slow start early, and far from the server it needs many seconds to fill the link
-//! alone.
+//! A wide read cuts once all those parts have brought bytes. Before a read has widened, such a part is a trial. It must also be
+//! ahead of the response, and either keep half of its pace or have raised the server's total rate. That is because a connection
+//! that begins on a full link leaves slow start early, and far from the server it needs many seconds to fill the link alone.
 
 use super::ParallelRead;
 use super::part::Part;

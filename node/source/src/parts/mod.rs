@@ -11,7 +11,7 @@
 //! A web server, a registry or a hub may count requests, and refuse all later ones because a token has expired or a quota is used
 //! up. Each of its connections therefore gets about one part, if they gain enough for the memory that this takes. The last
 //! response reaches to the end of the range, and is cut only when all requests that replace it have brought bytes. A trial
-//! costs one such cut, so only a long read makes it. If the trial is much the slower of the two responses, it is ended instead.
+//! costs one such cut, so only a long read makes it. If the response overtakes the trial, the trial is ended instead.
 
 mod cut;
 mod limits;
