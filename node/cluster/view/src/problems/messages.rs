@@ -72,8 +72,8 @@ impl ProblemKind {
                 "let the rollout finish, or upgrade dfnode there; files are shared meanwhile",
             ),
             Self::FailedDownloads | Self::SlowSource => platform.choose(
-                "it concerns a private, refused or blocked name; run `sudo dfnode top` on that host",
-                "it concerns a private, refused or blocked name; run `dfnode top` in dfnode's pod there with `kubectl exec`",
+                "its name is blocked or not known to be public; run `sudo dfnode top` on that host",
+                "its name is blocked or not known to be public; run `dfnode top` in dfnode's pod there with `kubectl exec`",
             ),
             Self::ParentUnused | Self::Warning => platform.choose(
                 "read the node's log there",
