@@ -7,13 +7,13 @@ use tokio::time::Instant;
 use super::admission::{
     Admission, AdmissionRequest, AfterRefusal, OpenRequest, Refusal, RefusalsPerRequest,
 };
+use super::cold_cache::ColdCache;
 use super::concurrency_levels::TargetConcurrency;
 use super::rates::{MAX_READS_ON_TRIAL, Rates};
 
 /// The limit on the connections to a server that is no object store.
 pub(crate) const MAX_WEB_CONNECTIONS: usize = 32;
-/// A cache that lacks a file fetches it from its beginning for each request, so the later a range, the later its first
-/// byte. A range is late after this time, plus so many usual response times.
+/// A range is late, which is the sign of a [`ColdCache`], after this time plus so many usual response times.
 const LATE_RANGE: Duration = Duration::from_millis(300);
 const LATE_LATENCIES: u32 = 4;
 /// After a late range, a server gets no trial for this long. At a store, that is more likely chance.
@@ -28,7 +28,7 @@ pub(super) struct Controller<T> {
     pub(super) rates: Rates,
     /// Whether it is an object store, which expects many short requests. Other servers may count them.
     pub(super) is_store: bool,
-    cold_until: Option<Instant>,
+    pub(super) cold_cache: ColdCache,
     last_refusal: Option<Instant>,
 }
 
@@ -38,7 +38,7 @@ impl<T> Default for Controller<T> {
             admission: Admission::default(),
             rates: Rates::default(),
             is_store: false,
-            cold_until: None,
+            cold_cache: ColdCache::default(),
             last_refusal: None,
         }
     }
@@ -52,13 +52,13 @@ impl<T> Controller<T> {
     }
 
     pub(super) fn on_late_range(&mut self, now: Instant) {
-        if !self.rates.pays(now) {
+        if !self.rates.pays(now) || self.cold_cache.needs_trial() {
             let time = if self.is_store {
                 COLD_STORE_TIME
             } else {
                 COLD_CACHE_TIME
             };
-            self.cold_until = Some(now + time);
+            self.cold_cache.on_late_range(now, now + time);
         }
     }
 
@@ -70,15 +70,23 @@ impl<T> Controller<T> {
         self.rates.on_head(took);
     }
 
+    /// Records the first byte of a range at `offset`. Returns whether it was late, but perhaps only by chance.
+    pub(super) fn on_first_byte(&mut self, wait: Duration, offset: u64) -> bool {
+        let is_late = self.range_patience().is_some_and(|it| wait >= it);
+        let to_reach = self.rates.time_for(offset);
+        self.cold_cache.on_first_byte(wait, to_reach, is_late)
+    }
+
     pub(super) fn is_cold(&self, now: Instant) -> bool {
-        self.cold_until.is_some_and(|end| now < end)
+        self.cold_cache.is_assumed(now)
     }
 
     /// How long a cold cache may take to reach `offset`, if it has to share its own link.
     pub(super) fn time_to_reach(&self, now: Instant, offset: u64) -> Duration {
-        let rate = self.is_cold(now).then(|| self.rates.guess() / 2);
-        let seconds = rate.and_then(|rate| offset.checked_div(rate));
-        Duration::from_secs(seconds.unwrap_or(0)).min(COLD_CACHE_TIME)
+        if !self.is_cold(now) {
+            return Duration::ZERO;
+        }
+        (self.rates.time_for(offset) * 2).min(COLD_CACHE_TIME)
     }
 
     /// Judges the refusal of a request that is still open.
@@ -116,7 +124,12 @@ impl<T> Controller<T> {
         };
         let (allowed, free) = self.admission.optional_places(now, applicant);
         let most = (left_of(usual.min(allowed)) / reads).min(open.max(1).saturating_add(free));
-        match found.map_or(TargetConcurrency::Unmeasured, |it| it.width) {
+        let found = match found {
+            None => TargetConcurrency::Unmeasured,
+            Some(_) if self.cold_cache.needs_trial() => TargetConcurrency::Trial,
+            Some(found) => found.width,
+        };
+        match found {
             _ if most <= 1 || self.is_cold(now) => TargetConcurrency::One,
             TargetConcurrency::Unmeasured | TargetConcurrency::Trial
                 if self.rates.reads > MAX_READS_ON_TRIAL =>

@@ -2,12 +2,13 @@
 //!
 //! Parts, files, packs, listings and authorizations all pass its [`Gate`]. The `controller` is a pure state machine that is
 //! handed the time. It has two halves: `rates` and `concurrency_levels` find the width that pays, and `admission` the
-//! width that the server allows. `request_gate` makes requests wait, `response_meter` reports their bytes, and
-//! `fair_share` divides the width among long reads.
+//! width that the server allows. `cold_cache` finds servers at which each range costs a copy. `request_gate` makes
+//! requests wait, `response_meter` reports their bytes, and `fair_share` divides the width among long reads.
 //!
 //! A server includes those that it redirects to. Each host has its own controllers.
 
 mod admission;
+mod cold_cache;
 mod concurrency_levels;
 mod controller;
 mod fair_share;
@@ -141,6 +142,18 @@ impl Server {
     /// Notes that such a byte is late, so that the server may be a cache that lacks the file.
     pub(crate) fn note_late_range(&self) {
         self.controller.lock().on_late_range(Instant::now());
+    }
+
+    /// Whether a late range at `offset` is worth more than this `wait`, because it may yet show that it was late by chance.
+    pub(crate) fn may_be_chance(&self, wait: Duration, offset: u64) -> bool {
+        let controller = self.controller.lock();
+        let to_reach = controller.rates.time_for(offset);
+        controller.cold_cache.may_be_doubted(wait, to_reach)
+    }
+
+    /// Notes the first byte of a range at `offset`. Returns whether it was late, but calls for a second trial.
+    pub(crate) fn note_first_byte(&self, wait: Duration, offset: u64) -> bool {
+        self.controller.lock().on_first_byte(wait, offset)
     }
 
     /// How long such a cache may take to reach `offset`. It is zero if the server does not seem to be one.

@@ -123,6 +123,12 @@ impl Rates {
         self.samples.total.rate_of_each()
     }
 
+    /// The time that one response needs for so many `bytes` by that guess, or zero.
+    pub(super) fn time_for(&self, bytes: u64) -> Duration {
+        let millis = bytes.saturating_mul(1000).checked_div(self.guess());
+        Duration::from_millis(millis.unwrap_or(0))
+    }
+
     /// Whether further connections are known to pay, while few reads are under way.
     pub(super) fn pays(&mut self, now: Instant) -> bool {
         self.advance(now);

@@ -77,10 +77,20 @@ impl ParallelRead<'_> {
         is_full || waited.saturating_sub(slow_start) >= patience || self.has_paid(old, trial)
     }
 
-    /// Each further request to a cold cache would cost its source a copy.
+    /// Each further request to a cold cache would cost its source a copy. A trial stays while it may disprove that cache.
     pub(super) fn abandon_cold_cut(&mut self) {
-        self.target.is_narrow |= self.cut.is_some() && !self.shape().is_store;
-        self.abandon_cut();
+        let (Some(cut), server) = (self.cut, self.share.gate.server()) else {
+            return;
+        };
+        let may_disprove = |it: &Part| {
+            it.range.start == cut
+                && !it.has_delivered()
+                && server.may_be_chance(it.request.asked.elapsed(), cut)
+        };
+        if !self.parts.iter().any(may_disprove) {
+            self.target.is_narrow |= !self.shape().is_store;
+            self.abandon_cut();
+        }
     }
 
     /// Lets the response that was to be cut go on instead.

@@ -279,7 +279,7 @@ impl<'a> ParallelRead<'a> {
             has_news |= news.is_some();
             match news {
                 Some(PartEvent::Answered) => self.handle_answer(index),
-                Some(PartEvent::Flowing) => self.judge_cut(),
+                Some(PartEvent::Flowing) => self.handle_first_bytes(index),
                 Some(PartEvent::Ended) => self.handle_end(index),
                 None => index += 1,
             }

@@ -78,6 +78,15 @@ impl ParallelRead<'_> {
         }
     }
 
+    pub(super) fn handle_first_bytes(&mut self, index: usize) {
+        let (server, request) = (self.share.gate.server(), &self.parts[index].request);
+        if server.note_first_byte(request.asked.elapsed(), request.from) {
+            self.abandon_cut();
+            self.next_trial = self.delivered;
+        }
+        self.judge_cut();
+    }
+
     pub(super) fn handle_end(&mut self, index: usize) {
         let is_replacement = self.cut <= Some(self.parts[index].range.start);
         if self.parts[index].has_delivered() {

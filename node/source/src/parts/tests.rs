@@ -57,8 +57,10 @@ enum Fault {
     /// It has half of the rate until a further request is made, which looks like that request's gain.
     Recovers,
     Breaks,
-    /// The head comes at once, and the body when a cache has fetched all bytes before it.
-    ColdCache,
+    /// The head comes at once, and the body when a cache has fetched all bytes before it, at so many times the rate.
+    ColdCache(u64),
+    /// The body begins so many milliseconds after the head.
+    Late(u64),
 }
 
 #[derive(Clone, Copy)]
@@ -189,11 +191,18 @@ impl Scene {
             is_chosen: false,
         };
         sink.emit(SourceEvent::Head(head)).await?;
-        if matches!(fault, Some(Fault::ColdCache)) && rest.start > 0 {
-            let (wait, patience) = (time_for(rest.start, self.rate), Duration::from_millis(330));
-            sleep(wait.min(patience)).await;
+        let wait = match fault {
+            Some(Fault::ColdCache(times)) => time_for(rest.start, times * self.rate),
+            Some(Fault::Late(millis)) => Duration::from_millis(millis),
+            _ => Duration::ZERO,
+        };
+        let patience = gate.server().range_patience();
+        if wait > patience {
+            sleep(patience).await;
             gate.server().note_late_range();
             sleep(wait.saturating_sub(patience)).await;
+        } else if !wait.is_zero() {
+            sleep(wait).await;
         }
         let (began, mut due, mut chunks) = (Instant::now(), Instant::now(), 0);
         while !rest.is_empty() {
@@ -238,7 +247,8 @@ impl Scene {
                     | Fault::Lags
                     | Fault::Trails
                     | Fault::Recovers
-                    | Fault::ColdCache,
+                    | Fault::ColdCache(_)
+                    | Fault::Late(_),
                 )
                 | None => {}
                 Some(_) => break,
@@ -711,11 +721,41 @@ async fn the_connections_to_a_web_server_finish_together() {
 async fn a_cold_cache_gets_one_trial_and_keeps_its_response() {
     let scene = Scene {
         rate: 6 * MB,
-        fault: |_| Some(Fault::ColdCache),
+        fault: |_| Some(Fault::ColdCache(1)),
         ..PACED
     };
     let (rate, counts) = scene.play().await;
     assert!(rate >= scene.rate * 99 / 100 && counts.requests.load(Relaxed) <= 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cold_cache_with_a_faster_source_gets_two_trials() {
+    let scene = Scene {
+        rate: 6 * MB,
+        fault: |_| Some(Fault::ColdCache(2)),
+        ..PACED
+    };
+    let (rate, counts) = scene.play().await;
+    assert!(rate >= scene.rate * 99 / 100 && counts.requests.load(Relaxed) == 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_late_response_is_no_cold_cache() {
+    let faults: [fn(&Asked) -> Option<Fault>; 2] = [
+        |it| (it.number == 1).then_some(Fault::Late(450)),
+        |it| (it.number == 1).then_some(Fault::Late(600)),
+    ];
+    for url in [WEB, LAYER, DIRECT_LAYER] {
+        for fault in faults {
+            let scene = Scene {
+                url,
+                rate: 10 * MB,
+                fault,
+                ..PACED
+            };
+            assert!(scene.play().await.0 >= 5 * scene.rate, "{url}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
