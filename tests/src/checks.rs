@@ -37,14 +37,19 @@ pub fn as_float(count: u64) -> f64 {
     count as f64
 }
 
-/// The hosts that read from the source right now: those with a connection to its port.
-pub fn readers(lab: &Lab) -> BTreeSet<String> {
+/// The connections to the source's port, one in each line.
+pub fn source_connections(lab: &Lab) -> String {
     let mut sockets = lab.source().command("ss");
     let listed = sockets
         .args(["-Htn", "state", "established", "sport = :80"])
         .output()
         .unwrap();
-    let text = String::from_utf8_lossy(&listed.stdout).into_owned();
+    String::from_utf8_lossy(&listed.stdout).into_owned()
+}
+
+/// The hosts that read from the source right now: those with a connection to its port.
+pub fn readers(lab: &Lab) -> BTreeSet<String> {
+    let text = source_connections(lab);
     let reads = |host: &&Host| {
         text.contains(&format!(" {}:", host.v4())) || text.contains(&format!("[{}]:", host.v6()))
     };

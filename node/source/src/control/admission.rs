@@ -12,6 +12,10 @@
 //!
 //! Any other refusal is the source's own trouble, and goes to the caller at once, so that the cluster can stand in.
 //!
+//! A server that restarts refuses requests too, however few they are. So if it breaks a response, or turns a connection away
+//! while it serves none, what its refusals teach is forgotten once it serves again. That happens once in a limit's lifetime,
+//! because a server that goes down twice may not bear this host's requests.
+//!
 //! A limit counts all requests of the host, but binds only the credential that was refused, because a quota may be that
 //! credential's own. Callers that wait take turns.
 
@@ -211,6 +215,10 @@ pub(super) struct Admission<T> {
     /// When the server last gave a request content.
     pub(super) last_served: Option<Instant>,
     last_optional: Option<Instant>,
+    /// The first sign of a restart, unless the server has served a request since.
+    down_since: Option<Instant>,
+    /// When limits were last forgotten after a restart.
+    last_restart: Option<Instant>,
 }
 
 impl<T> Default for Admission<T> {
@@ -226,6 +234,8 @@ impl<T> Default for Admission<T> {
             last_caller: 0,
             last_served: None,
             last_optional: None,
+            down_since: None,
+            last_restart: None,
         }
     }
 }
@@ -373,6 +383,9 @@ impl<T> Admission<T> {
         }
         (slot.served_by, self.last_served) = (Some(by), Some(now));
         self.served[by as usize].open += 1;
+        if let Some(down_since) = self.down_since.take_if(|at| *at <= slot.admitted) {
+            self.on_restart(now, down_since);
+        }
         let limit = self.limits.get_mut(&slot.applicant.caller);
         let Some(limit) = limit.filter(|it| it.refused <= slot.admitted) else {
             return;
@@ -381,6 +394,21 @@ impl<T> Admission<T> {
         if slot.level > limit.refused_width {
             limit.width = limit.width.max(slot.level - 1).saturating_add(2);
             limit.probes = [LimitProbes::new(now); 2];
+        }
+    }
+
+    /// Records a sign that the server is down, such as a response that has broken off.
+    pub(super) fn on_down(&mut self, now: Instant) {
+        self.down_since.get_or_insert(now);
+    }
+
+    fn on_restart(&mut self, now: Instant, down_since: Instant) {
+        let is_from_outage = |it: &LearnedLimit| it.refused >= down_since;
+        if self.limits.values().any(is_from_outage)
+            && !is_within(now, self.last_restart, LIMIT_LIFETIME)
+        {
+            self.limits.retain(|_, it| !is_from_outage(it));
+            self.last_restart = Some(now);
         }
     }
 
@@ -398,7 +426,7 @@ impl<T> Admission<T> {
     }
 
     /// Whether `responder` has been serving other requests at some time `since` then. `heard` is the time of the last byte.
-    pub(super) fn is_crowded(
+    fn is_crowded(
         &self,
         now: Instant,
         responder: AnsweredBy,
@@ -408,6 +436,12 @@ impl<T> Admission<T> {
         let served = &self.served[responder as usize];
         served.open > 0 && is_within(now, heard.max(self.last_served), PROGRESS_TIMEOUT)
             || served.last_end > Some(since)
+    }
+
+    /// Whether that is true of the server, or of one to which it redirects.
+    pub(super) fn serves_any(&self, now: Instant, since: Instant, heard: Option<Instant>) -> bool {
+        let responders = [AnsweredBy::Origin, AnsweredBy::RedirectTarget];
+        (responders.into_iter()).any(|it| self.is_crowded(now, it, since, heard))
     }
 
     /// When the server counts none of the responses that have ended any longer.
@@ -471,6 +505,9 @@ impl<T> Admission<T> {
             Refusal::Busy(responder, pause) => (responder, pause.unwrap_or_default()),
             Refusal::Disconnected => (AnsweredBy::Origin, Duration::ZERO),
         };
+        if matches!(refusal, Refusal::Disconnected) && !self.serves_any(now, slot.admitted, heard) {
+            self.on_down(now);
+        }
         let others = self.open - 1;
         if urgency == Urgency::Optional {
             self.restrict(now, caller, others).optional_from = now + named;

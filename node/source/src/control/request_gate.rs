@@ -196,8 +196,7 @@ impl Gate {
     pub(crate) fn blame_crowd(&self, since: Instant, only_for_parts: bool) -> bool {
         let (mut controller, now) = (self.server.controller.lock(), Instant::now());
         let (heard, admission) = (controller.rates.heard, &mut controller.admission);
-        let serves = |responder| admission.is_crowded(now, responder, since, heard);
-        let is_crowded = (serves(AnsweredBy::Origin) || serves(AnsweredBy::RedirectTarget))
+        let is_crowded = admission.serves_any(now, since, heard)
             && (!only_for_parts || admission.has_optional());
         if is_crowded {
             admission.narrow(now, self.applicant.caller, None);
@@ -411,6 +410,10 @@ impl hyper::body::Body for AdmittedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Self { body, permit } = self.get_mut();
         let frame = ready!(Pin::new(&mut *body).poll_frame(cx));
+        if let (Some(Err(_)), Some(permit)) = (&frame, &permit) {
+            let admission = &mut permit.server.controller.lock().admission;
+            admission.on_down(Instant::now());
+        }
         permit.take_if(|_| !matches!(frame, Some(Ok(_))) || body.is_end_stream());
         Poll::Ready(frame)
     }

@@ -1,12 +1,14 @@
 //! Sends requests through gates to a model of a strict server, on a simulated clock.
 
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dfnode_http::Body;
 use futures::future::join_all;
-use http_body_util::{BodyExt as _, Full};
+use futures::stream;
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::{Response, StatusCode};
 use tokio::time::sleep;
 
@@ -117,6 +119,25 @@ impl Model {
         (true, waited)
     }
 
+    /// Reads a response that breaks off.
+    async fn break_response(&self) {
+        let gate = Gate::new(Arc::clone(&self.server), &[], NO_CAP, Urgency::Content);
+        let respond = || async {
+            let error = Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
+            Response::new(StreamBody::new(stream::iter([error])).boxed_unsync())
+        };
+        let sending = gate.send(respond, |it| {
+            RequestOutcome::Response(it, AnsweredBy::Origin)
+        });
+        let body: Body = sending.await.unwrap().into_body();
+        assert!(body.collect().await.is_err());
+    }
+
+    fn has_limits(&self) -> bool {
+        let controller = self.server.controller.lock();
+        controller.admission.has_limits(Instant::now())
+    }
+
     /// Makes so many calls at once. Returns how many were served, and the longest wait.
     async fn crowd(&self, count: usize, call: Call) -> (usize, Duration) {
         let outcomes = join_all((0..count).map(|_| self.call(Duration::ZERO, call))).await;
@@ -165,6 +186,43 @@ async fn an_outage_is_passed_on_at_once() {
     let (served, waited) = model.crowd(64, FILE).await;
     assert!(served == 0 && waited < 2 * LATENCY);
     assert_eq!(model.refused.load(Relaxed), 64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_leaves_no_limit_unless_it_is_the_second() {
+    // One server turns connections away. Another breaks a response, and a proxy before it answers for it.
+    for is_behind_proxy in [false, true] {
+        let model = Model::new(|it| it.is_broken);
+        for (pause, stays_limited) in [(0, false), (5, true), (15, false)] {
+            sleep(Duration::from_mins(pause)).await;
+            if is_behind_proxy {
+                model.break_response().await;
+                let is_broken = true;
+                let urgency = Urgency::Optional;
+                let refused = Call {
+                    urgency,
+                    is_broken,
+                    ..FILE
+                };
+                assert!(!model.call(Duration::ZERO, refused).await.0);
+            } else {
+                let gate = Gate::new(Arc::clone(&model.server), &[], NO_CAP, Urgency::Optional);
+                let sending = gate.send(|| sleep(LATENCY), |()| RequestOutcome::Disconnected);
+                sending.await.unwrap();
+            }
+            assert!(model.has_limits());
+            assert!(model.call(SECOND, FILE).await.0);
+            assert_eq!(model.has_limits(), stays_limited, "after {pause} minutes");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_response_does_not_end_an_earlier_limit() {
+    let model = Model::new(|it| it.open >= 2);
+    assert_eq!(model.crowd(4, FILE).await.0, 4);
+    model.break_response().await;
+    assert!(model.call(SECOND, FILE).await.0 && model.has_limits());
 }
 
 #[tokio::test(start_paused = true)]

@@ -35,7 +35,8 @@ impl ParallelRead<'_> {
         if shape.is_wide() {
             self.short_requests = 0;
             self.peak_single_rate = self.peak_single_rate.max(shape.rate);
-        } else if shape.width == TargetConcurrency::One {
+        } else if shape.width == TargetConcurrency::One && self.delivered > self.range.start {
+            // Before the first byte, the width may still be that of an outage.
             self.next_trial = self.next_trial.max(self.delivered + BYTES_PER_CUT);
         }
         if self.parts.is_empty() {

@@ -3,11 +3,12 @@
 use std::thread;
 use std::time::Duration;
 
-use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right, output};
+use dfnode_tests::checks::{ONE_COPY, expect_copies, expect_right, output, source_connections};
 use dfnode_tests::cluster::{Cluster, Options, dfnode};
 use dfnode_tests::files::{noise, sha256, sha256_of};
 use dfnode_tests::lab::{Host, Job, Lab, Shape, run_all, share_turn, take_turn};
 use dfnode_tests::servers::origin::Origin;
+use dfnode_tests::wait::wait_until;
 
 /// Longer than every session timeout, but shorter than the failure detector's.
 const OUTAGE: Duration = Duration::from_secs(3);
@@ -105,6 +106,35 @@ fn downloads_survive_a_short_source_outage() {
         thread::sleep(OUTAGE / 2);
         origin.resume(lab.source());
     });
+}
+
+#[test]
+fn a_download_widens_again_after_its_source_restarts() {
+    const WIDE: usize = 5;
+    let Some(_turn) = share_turn(&["nginx", "ss"]) else {
+        return;
+    };
+    let lab = Lab::new(1, Shape::Unshaped, Shape::Unshaped);
+    let mut origin = Origin::start_limited(lab.source(), Some(2_000_000));
+    let content = noise(35, 90_000_000);
+    origin.publish("file", &content);
+    let cluster = Cluster::start(&lab);
+    let node = &cluster.nodes()[0];
+    let get = node.get(&origin.url("file"), &output(node));
+    let done = thread::scope(|scope| {
+        let download = scope.spawn(|| get.run());
+        wait_until("a wide read", || {
+            source_connections(&lab).lines().count() >= WIDE
+        });
+        origin.stop();
+        origin.forget();
+        thread::sleep(OUTAGE / 2);
+        origin.resume(lab.source());
+        download.join().unwrap()
+    });
+    expect_right(node, &done, &sha256(&content));
+    let requests = origin.requests();
+    assert!(requests.len() >= WIDE, "{requests:#?}");
 }
 
 /// `dfnode get` on a host without a daemon.
