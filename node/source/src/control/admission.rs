@@ -13,8 +13,8 @@
 //! Any other refusal is the source's own trouble, and goes to the caller at once, so that the cluster can stand in.
 //!
 //! A server that restarts refuses requests too, however few they are. So if it breaks a response, or turns a connection away
-//! while it serves none, what its refusals teach is forgotten once it serves again. That happens once in a limit's lifetime,
-//! because a server that goes down twice may not bear this host's requests.
+//! while it serves none, and no response outlasts that, the limits of the callers that it has refused since are forgotten. That
+//! happens once in a limit's lifetime, because a server that goes down twice may not bear this host's requests.
 //!
 //! A limit counts all requests of the host, but binds only the credential that was refused, because a quota may be that
 //! credential's own. Callers that wait take turns.
@@ -382,10 +382,12 @@ impl<T> Admission<T> {
             return;
         }
         (slot.served_by, self.last_served) = (Some(by), Some(now));
-        self.served[by as usize].open += 1;
-        if let Some(down_since) = self.down_since.take_if(|at| *at <= slot.admitted) {
+        if let Some(down_since) = self.down_since.take_if(|at| *at <= slot.admitted)
+            && self.served.iter().all(|it| it.open == 0)
+        {
             self.on_restart(now, down_since);
         }
+        self.served[by as usize].open += 1;
         let limit = self.limits.get_mut(&slot.applicant.caller);
         let Some(limit) = limit.filter(|it| it.refused <= slot.admitted) else {
             return;

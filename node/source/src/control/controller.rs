@@ -51,30 +51,33 @@ impl<T> Controller<T> {
         Some(LATE_RANGE + latency * LATE_LATENCIES)
     }
 
-    pub(super) fn on_late_range(&mut self, now: Instant) {
-        if !self.rates.pays(now) || self.cold_cache.needs_trial() {
+    pub(super) fn on_late_range(&mut self, now: Instant, wait: Duration) {
+        if !self.rates.pays(now) || self.cold_cache.needs_trial(now) {
             let time = if self.is_store {
                 COLD_STORE_TIME
             } else {
                 COLD_CACHE_TIME
             };
-            self.cold_cache.on_late_range(now, now + time);
+            self.cold_cache.on_late_range(now, wait, time);
         }
     }
 
     /// Records a head that `took` so long. A store's are late now and then.
     pub(super) fn on_head(&mut self, now: Instant, took: Duration, is_later_range: bool) {
         if is_later_range && !self.is_store && self.range_patience().is_some_and(|it| took > it) {
-            return self.on_late_range(now);
+            return self.on_late_range(now, took);
         }
         self.rates.on_head(took);
     }
 
     /// Records the first byte of a range at `offset`. Returns whether it was late, but perhaps only by chance.
-    pub(super) fn on_first_byte(&mut self, wait: Duration, offset: u64) -> bool {
-        let is_late = self.range_patience().is_some_and(|it| wait >= it);
+    pub(super) fn on_first_byte(&mut self, now: Instant, wait: Duration, offset: u64) -> bool {
         let to_reach = self.rates.time_for(offset);
-        self.cold_cache.on_first_byte(wait, to_reach, is_late)
+        if self.range_patience().is_some_and(|it| wait >= it) {
+            return self.cold_cache.on_late_byte(now, wait, to_reach);
+        }
+        self.cold_cache.on_prompt_byte(now, wait, to_reach);
+        false
     }
 
     pub(super) fn is_cold(&self, now: Instant) -> bool {
@@ -126,7 +129,7 @@ impl<T> Controller<T> {
         let most = (left_of(usual.min(allowed)) / reads).min(open.max(1).saturating_add(free));
         let found = match found {
             None => TargetConcurrency::Unmeasured,
-            Some(_) if self.cold_cache.needs_trial() => TargetConcurrency::Trial,
+            Some(_) if self.cold_cache.needs_trial(now) => TargetConcurrency::Trial,
             Some(found) => found.width,
         };
         match found {

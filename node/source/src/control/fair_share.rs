@@ -40,6 +40,8 @@ pub(crate) struct ReadAllowance {
     pub(crate) is_store: bool,
     /// Whether it seems to be a cache that lacks the file.
     pub(crate) is_cold: bool,
+    /// Whether a second request to it has lately brought no gain.
+    pub(crate) has_failed_trial: bool,
 }
 
 /// Counts a long read and its memory until it is dropped.
@@ -84,6 +86,7 @@ impl ReservationGuard {
             room: (budget / memory.reads.load(Relaxed)).min(budget.saturating_sub(of_others)),
             is_store: controller.is_store,
             is_cold: controller.is_cold(now),
+            has_failed_trial: found.is_some_and(|it| it.width == TargetConcurrency::One),
         }
     }
 

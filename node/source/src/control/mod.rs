@@ -139,21 +139,25 @@ impl Server {
             .unwrap_or(Duration::MAX)
     }
 
-    /// Notes that such a byte is late, so that the server may be a cache that lacks the file.
-    pub(crate) fn note_late_range(&self) {
-        self.controller.lock().on_late_range(Instant::now());
+    /// Notes that such a byte is late after this `wait`, so that the server may be a cache that lacks the file.
+    pub(crate) fn note_late_range(&self, wait: Duration) {
+        self.controller.lock().on_late_range(Instant::now(), wait);
     }
 
     /// Whether a late range at `offset` is worth more than this `wait`, because it may yet show that it was late by chance.
     pub(crate) fn may_be_chance(&self, wait: Duration, offset: u64) -> bool {
         let controller = self.controller.lock();
         let to_reach = controller.rates.time_for(offset);
-        controller.cold_cache.may_be_doubted(wait, to_reach)
+        controller
+            .cold_cache
+            .may_be_chance(Instant::now(), wait, to_reach)
     }
 
     /// Notes the first byte of a range at `offset`. Returns whether it was late, but calls for a second trial.
     pub(crate) fn note_first_byte(&self, wait: Duration, offset: u64) -> bool {
-        self.controller.lock().on_first_byte(wait, offset)
+        self.controller
+            .lock()
+            .on_first_byte(Instant::now(), wait, offset)
     }
 
     /// How long such a cache may take to reach `offset`. It is zero if the server does not seem to be one.

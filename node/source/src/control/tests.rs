@@ -226,6 +226,20 @@ async fn a_broken_response_does_not_end_an_earlier_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_goes_on_with_a_response_has_not_restarted() {
+    let model = Model::new(|it| it.open >= 2);
+    let lasts = Duration::from_mins(1);
+    let short = model.call(SECOND, FILE);
+    let refused = async {
+        sleep(2 * SECOND).await;
+        model.break_response().await;
+        model.call(Duration::ZERO, FILE).await
+    };
+    let long = model.call(Duration::ZERO, Call { lasts, ..FILE });
+    assert!(tokio::join!(long, short, refused).2.0 && model.has_limits());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refusal_beside_a_download_waits_only_as_long_as_its_kind_may() {
     for (urgency, is_redirected, most) in [
         (Urgency::Prompt, false, 2 * LATENCY),

@@ -247,13 +247,14 @@ impl HttpRead<'_> {
         self.emit_head(answer.head, answer.varies, offset).await?;
         let mut pumping = pin!(self.sink.pump(answer.response, window, &answer.host));
         let server = self.context.gate.server();
-        if let Ok(end) = timeout(server.range_patience(), &mut pumping).await {
+        let patience = server.range_patience();
+        if let Ok(end) = timeout(patience, &mut pumping).await {
             return end;
         }
         // Until the receiver has taken the head, the body is not read.
         let is_awaited = self.sink.events.capacity() > 0 && self.sink.has_no_bytes();
         if is_awaited && offset > 0 {
-            server.note_late_range();
+            server.note_late_range(patience);
         }
         pumping.await
     }

@@ -38,7 +38,8 @@ impl ParallelRead<'_> {
                 self.abandon_cut();
             } else {
                 // At a cold cache, such a part would never catch up.
-                self.share.gate.server().note_late_range();
+                let waited = trial.request.asked.elapsed();
+                self.share.gate.server().note_late_range(waited);
                 self.abandon_cold_cut();
             }
         }

@@ -70,6 +70,8 @@ pub(super) struct ReadLimits {
     pub(super) is_store: bool,
     /// Whether it seems to be a cache that lacks the file.
     pub(super) is_cold: bool,
+    /// Whether a second request to it has lately brought no gain.
+    pub(super) has_failed_trial: bool,
 }
 
 impl ReadLimits {
@@ -142,6 +144,7 @@ impl ParallelRead<'_> {
             part_bytes: 0,
             is_store: self.is_store(&advice),
             is_cold: advice.is_cold,
+            has_failed_trial: advice.has_failed_trial,
         };
         let is_taken = shape.limit <= self.delivered + rest / TAKEN_DIVISOR;
         if shape.is_wide() && !is_taken && rest <= bytes_in(advice.total_rate, self.safe_time()) {

@@ -28,6 +28,14 @@ fn is_worth_a_trial(shape: &ReadLimits, missing: u64) -> bool {
     missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
 }
 
+/// The bytes between the end of a narrow time and the next trial. Most causes last only a moment, such as a busy receiver.
+fn trial_delay(shape: &ReadLimits) -> u64 {
+    if shape.has_failed_trial {
+        return BYTES_PER_CUT;
+    }
+    bytes_in(shape.rate, LONG_TIME).min(BYTES_PER_CUT)
+}
+
 impl ParallelRead<'_> {
     /// Makes the requests that are due.
     pub(super) fn request_more(&mut self) {
@@ -35,9 +43,8 @@ impl ParallelRead<'_> {
         if shape.is_wide() {
             self.short_requests = 0;
             self.peak_single_rate = self.peak_single_rate.max(shape.rate);
-        } else if shape.width == TargetConcurrency::One && self.delivered > self.range.start {
-            // Before the first byte, the width may still be that of an outage.
-            self.next_trial = self.next_trial.max(self.delivered + BYTES_PER_CUT);
+        } else if shape.width == TargetConcurrency::One {
+            self.next_trial = self.next_trial.max(self.delivered + trial_delay(&shape));
         }
         if self.parts.is_empty() {
             self.cut = None;

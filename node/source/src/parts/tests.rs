@@ -72,6 +72,8 @@ struct Scene {
     rate: u64,
     link: u64,
     receiver: Option<u64>,
+    /// The receiver takes all that comes once it has so many bytes.
+    slow_bytes: u64,
     /// The number of other connections that share the link.
     rivals: u64,
     memory: u64,
@@ -93,6 +95,7 @@ const PACED: Scene = Scene {
     rate: 2 * MB,
     link: 25 * GB,
     receiver: None,
+    slow_bytes: u64::MAX,
     rivals: 0,
     memory: 2 * GB,
     latency: Duration::from_millis(30),
@@ -199,7 +202,7 @@ impl Scene {
         let patience = gate.server().range_patience();
         if wait > patience {
             sleep(patience).await;
-            gate.server().note_late_range();
+            gate.server().note_late_range(patience);
             sleep(wait.saturating_sub(patience)).await;
         } else if !wait.is_zero() {
             sleep(wait).await;
@@ -324,7 +327,7 @@ impl Scene {
                 assert_eq!(u64::from(bytes[0]), at % PERIOD);
                 at += bytes.len() as u64;
                 counts.delivered.fetch_add(bytes.len() as u64, Relaxed);
-                if let Some(rate) = self.receiver {
+                if let Some(rate) = self.receiver.filter(|_| at < self.slow_bytes) {
                     sleep(time_for(bytes.len() as u64, rate)).await;
                 }
             }
@@ -419,6 +422,17 @@ async fn a_slow_disk_keeps_the_window_small() {
         ..PACED
     };
     assert!(scene.play().await.1.most_held.load(Relaxed) <= 350 * MB);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_widens_once_its_receiver_keeps_up() {
+    let scene = Scene {
+        bytes: 130 * MB,
+        receiver: Some(MB),
+        slow_bytes: 2 * MB,
+        ..PACED
+    };
+    assert!(scene.play().await.0 >= 3 * scene.rate);
 }
 
 #[tokio::test(start_paused = true)]

@@ -134,7 +134,7 @@ fn a_download_widens_again_after_its_source_restarts() {
     });
     expect_right(node, &done, &sha256(&content));
     let requests = origin.requests();
-    assert!(requests.len() >= WIDE, "{requests:#?}");
+    assert!(requests.len() >= WIDE, "{requests:#?}\n{}", node.log());
 }
 
 /// `dfnode get` on a host without a daemon.
