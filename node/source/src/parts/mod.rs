@@ -131,6 +131,8 @@ struct ParallelRead<'a> {
     short_requests: u64,
     /// The offset from which a long response may be cut for a trial.
     next_trial: u64,
+    /// Since when the server's rates show that a trial has brought no gain.
+    trial_failed_at: Option<Instant>,
     has_widened: bool,
     /// The highest rate of one response while the read was wide. Later samples include responses that wait for room.
     peak_single_rate: u64,
@@ -204,6 +206,7 @@ impl<'a> ParallelRead<'a> {
             requests_for_rest: 0,
             short_requests: 0,
             next_trial: range.start,
+            trial_failed_at: None,
             has_widened: false,
             peak_single_rate: 0,
             load: ReceiverLoad {

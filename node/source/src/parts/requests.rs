@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::ParallelRead;
 use super::limits::{
     BYTES_PER_CUT, LONG_TIME, ReadLimits, SHORT_PART_BYTES, USUAL_PART_BYTES, bytes_in,
@@ -28,14 +30,6 @@ fn is_worth_a_trial(shape: &ReadLimits, missing: u64) -> bool {
     missing >= bytes_in(shape.rate, 2 * LONG_TIME).min(BYTES_PER_CUT)
 }
 
-/// The bytes between the end of a narrow time and the next trial. Most causes last only a moment, such as a busy receiver.
-fn trial_delay(shape: &ReadLimits) -> u64 {
-    if shape.has_failed_trial {
-        return BYTES_PER_CUT;
-    }
-    bytes_in(shape.rate, LONG_TIME).min(BYTES_PER_CUT)
-}
-
 impl ParallelRead<'_> {
     /// Makes the requests that are due.
     pub(super) fn request_more(&mut self) {
@@ -43,9 +37,8 @@ impl ParallelRead<'_> {
         if shape.is_wide() {
             self.short_requests = 0;
             self.peak_single_rate = self.peak_single_rate.max(shape.rate);
-        } else if shape.width == TargetConcurrency::One {
-            self.next_trial = self.next_trial.max(self.delivered + trial_delay(&shape));
         }
+        self.delay_trial(&shape);
         if self.parts.is_empty() {
             self.cut = None;
             self.request_first(&shape);
@@ -67,6 +60,23 @@ impl ParallelRead<'_> {
             self.request_further(&shape, free as u64);
         }
         self.share.reserve(self.reserved());
+    }
+
+    /// Keeps the next trial away while the read is narrow, and far away once a trial has failed for good. The rates of a
+    /// server that sends in bursts often take that verdict back.
+    fn delay_trial(&mut self, shape: &ReadLimits) {
+        self.trial_failed_at.take_if(|_| !shape.has_failed_trial);
+        if shape.width != TargetConcurrency::One {
+            return;
+        }
+        let has_failed_for_good = shape.has_failed_trial
+            && (self.trial_failed_at.get_or_insert_with(Instant::now)).elapsed() >= LONG_TIME;
+        let bytes = if has_failed_for_good {
+            BYTES_PER_CUT
+        } else {
+            bytes_in(shape.rate, LONG_TIME).min(BYTES_PER_CUT)
+        };
+        self.next_trial = self.next_trial.max(self.delivered + bytes);
     }
 
     fn reserved(&self) -> u64 {
