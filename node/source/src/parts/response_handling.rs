@@ -5,7 +5,7 @@ use std::time::Duration;
 use dfnode_tracker::SourceFailure;
 use tokio::time::Instant;
 
-use super::limits::bytes_in;
+use super::limits::{USUAL_PART_BYTES, bytes_in};
 use super::part::{HedgedRequest, Part, Request};
 use super::request_kind::RequestKind;
 use super::{DRAIN_TIME, ParallelRead};
@@ -25,6 +25,12 @@ const MIN_TARGET_LIFE: Duration = Duration::from_secs(1);
 /// Two passing errors within this time count as a refusal.
 const ERRORS_WITHIN: Duration = Duration::from_secs(2);
 
+/// A read that fails loses the parts that wait in memory. If it holds many bytes, it waits this long for a server to restart.
+const MAX_RESTART_TIME: Duration = Duration::from_secs(15);
+/// Meanwhile it pauses between its requests for as long as it has waited before, within these bounds.
+const MIN_RESTART_PAUSE: Duration = Duration::from_millis(250);
+const MAX_RESTART_PAUSE: Duration = Duration::from_secs(2);
+
 /// What a read knows of the place where its further parts are requested.
 #[derive(Debug, Default)]
 pub(super) struct PartEndpoint {
@@ -39,11 +45,13 @@ pub(super) struct PartEndpoint {
     narrowed: Option<Instant>,
     /// The end of the pause that the server has asked for.
     paused_until: Option<Instant>,
+    /// Whether the read waits for the server to restart.
+    is_down: bool,
 }
 
 impl PartEndpoint {
     pub(super) fn is_paused(&self) -> bool {
-        self.paused_until.is_some_and(|end| Instant::now() < end)
+        self.is_down || self.paused_until.is_some_and(|end| Instant::now() < end)
     }
 }
 
@@ -71,6 +79,11 @@ impl ParallelRead<'_> {
     }
 
     pub(super) fn handle_answer(&mut self, index: usize) {
+        if std::mem::take(&mut self.target.is_down) {
+            for part in self.parts.iter_mut().filter(|it| it.is_broken()) {
+                part.is_repeated = false;
+            }
+        }
         if self.parts[index].request.role == RequestKind::Extra {
             self.target.has_served_extra = true;
         } else {
@@ -157,6 +170,9 @@ impl ParallelRead<'_> {
         if !self.parts.front().is_some_and(Part::is_broken) {
             return Ok(true);
         }
+        if self.wait_for_restart() {
+            return Ok(true);
+        }
         let is_only = self.parts.len() == 1;
         let is_crowded = self.open_parts() > 1;
         let first = self.parts.front_mut();
@@ -190,6 +206,27 @@ impl ParallelRead<'_> {
         }
         self.repeat(0, RequestKind::Needed);
         Ok(true)
+    }
+
+    /// Repeats the first part's request now and then, if the server seems to be down. Returns whether the read goes on so.
+    fn wait_for_restart(&mut self) -> bool {
+        let is_unserved = |part: &&Part| {
+            part.request.role == RequestKind::Needed
+                && !part.has_delivered()
+                && matches!(part.request.failure, Some(SourceFailure::Transient { .. }))
+        };
+        let Some(first) = self.parts.front().filter(is_unserved) else {
+            return false;
+        };
+        let (waited, paused) = (self.delivered_at.elapsed(), first.request.heard.elapsed());
+        if waited >= MAX_RESTART_TIME || self.bytes_up_to(|it| it.received) < USUAL_PART_BYTES {
+            return false;
+        }
+        self.target.is_down = true;
+        if paused >= (waited / 2).clamp(MIN_RESTART_PAUSE, MAX_RESTART_PAUSE) {
+            self.repeat(0, RequestKind::Needed);
+        }
+        true
     }
 
     /// Asks once for the rest of each silent or crawling part if the server answers others, and tells the receiver of a stall.

@@ -14,7 +14,7 @@ use tokio::time::{sleep_until, timeout};
 use super::*;
 use crate::control::{AnsweredBy, RequestOutcome, ResponseMeter, ServerControllers, Urgency};
 use crate::http::NO_PLACE;
-use crate::response::failure::of_status;
+use crate::response::failure::{of_status, transient};
 use crate::{ContentName, HeadAt, Patience, SourceRequest};
 
 const MB: u64 = 1_000_000;
@@ -41,6 +41,7 @@ struct Asked {
     number: u64,
     open: u64,
     seconds: u64,
+    millis: u64,
     /// The age of the redirect target that an extra part uses.
     target_seconds: u64,
 }
@@ -57,6 +58,8 @@ enum Fault {
     /// It has half of the rate until a further request is made, which looks like that request's gain.
     Recovers,
     Breaks,
+    /// The response breaks after so many milliseconds.
+    BreaksAfter(u64),
     /// The head comes at once, and the body when a cache has fetched all bytes before it, at so many times the rate.
     ColdCache(u64),
     /// The body begins so many milliseconds after the head.
@@ -156,6 +159,7 @@ impl Scene {
                 status,
                 retry_after_ms,
             })) => (*status, Some(retry_after_ms / 1000)),
+            Some(Fault::Fails(SourceFailure::Transient { .. })) => (502, None),
             Some(Fault::Fails(_)) => (403, None),
             _ => (206, None),
         };
@@ -245,13 +249,20 @@ impl Scene {
             sink.deliver(CONTENT.slice(at..at + length)).await?;
             match fault {
                 Some(Fault::FallsSilent) => pending().await,
+                Some(Fault::BreaksAfter(millis))
+                    if began.elapsed().as_millis() >= millis.into() =>
+                {
+                    let failure = transient("the connection was reset");
+                    return sink.emit(SourceEvent::End(Err(failure))).await;
+                }
                 Some(
                     Fault::Crawls
                     | Fault::Lags
                     | Fault::Trails
                     | Fault::Recovers
                     | Fault::ColdCache(_)
-                    | Fault::Late(_),
+                    | Fault::Late(_)
+                    | Fault::BreaksAfter(_),
                 )
                 | None => {}
                 Some(_) => break,
@@ -290,6 +301,7 @@ impl Scene {
                     number: counts.requests.fetch_add(1, Relaxed),
                     open: counts.open.fetch_add(1, Relaxed),
                     seconds,
+                    millis: began.elapsed().as_millis().try_into().unwrap(),
                     target_seconds: seconds - counts.redirected_at.load(Relaxed),
                 };
                 counts.most_open.fetch_max(asked.open + 1, Relaxed);
@@ -630,6 +642,23 @@ async fn one_bad_response_holds_up_little() {
                 .0 >= 8 * PACED.rate
             );
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn parts_in_memory_outlast_a_restart() {
+    let fault = |it: &Asked| match it.seconds {
+        ..4 => Some(Fault::BreaksAfter(4000 - it.millis)),
+        4..14 => Some(Fault::Fails(transient("bad gateway"))),
+        14.. => None,
+    };
+    for url in [WEB, DIRECT_LAYER, STORE] {
+        let scene = Scene {
+            url,
+            fault,
+            ..PACED
+        };
+        assert!(scene.play().await.1.sent.load(Relaxed) <= scene.bytes + scene.bytes / 100);
     }
 }
 
