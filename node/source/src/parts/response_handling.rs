@@ -210,20 +210,35 @@ impl ParallelRead<'_> {
 
     /// Repeats the first part's request now and then, if the server seems to be down. Returns whether the read goes on so.
     fn wait_for_restart(&mut self) -> bool {
-        let is_unserved = |part: &&Part| {
-            part.request.role == RequestKind::Needed
-                && !part.has_delivered()
-                && matches!(part.request.failure, Some(SourceFailure::Transient { .. }))
-        };
-        let Some(first) = self.parts.front().filter(is_unserved) else {
+        let is_unserved =
+            |it: &&Part| it.request.role == RequestKind::Needed && !it.has_delivered();
+        let Some(Part { request, .. }) = self.parts.front().filter(is_unserved) else {
             return false;
         };
-        let (waited, paused) = (self.delivered_at.elapsed(), first.request.heard.elapsed());
-        if waited >= MAX_RESTART_TIME || self.bytes_up_to(|it| it.received) < USUAL_PART_BYTES {
+        let named_pause = match request.failure {
+            Some(SourceFailure::Transient { .. }) => Duration::ZERO,
+            Some(SourceFailure::Busy {
+                status: 503,
+                retry_after_ms,
+            }) => Duration::from_millis(retry_after_ms),
+            Some(_) | None => return false,
+        };
+        let (waited, paused) = (self.delivered_at.elapsed(), request.heard.elapsed());
+        if waited >= MAX_RESTART_TIME
+            || named_pause > Pause::SHORT
+            || self.bytes_up_to(|it| it.received) < USUAL_PART_BYTES
+        {
             return false;
         }
         self.target.is_down = true;
-        if paused >= (waited / 2).clamp(MIN_RESTART_PAUSE, MAX_RESTART_PAUSE) {
+        // A response that is not read would seem to have outlasted the restart.
+        for part in &mut self.parts {
+            if part.has_delivered() && part.received >= part.held_to {
+                (part.request.response, part.hedge) = (None, None);
+            }
+        }
+        let pause = (waited / 2).clamp(MIN_RESTART_PAUSE, MAX_RESTART_PAUSE);
+        if paused >= pause.max(named_pause) {
             self.repeat(0, RequestKind::Needed);
         }
         true

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use dfnode_tracker::{Digest, SourceFailure, SourceHead};
 use futures::future::join_all;
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::StatusCode;
 use tokio::time::{sleep_until, timeout};
 
@@ -163,9 +163,9 @@ impl Scene {
             Some(Fault::Fails(_)) => (403, None),
             _ => (206, None),
         };
-        // Only the length of this body matters. It keeps the request's place.
-        let body = http_body_util::Full::new(CONTENT.clone()).map_err(Into::into);
-        let mut response = hyper::Response::new(body.boxed_unsync());
+        // This body keeps the request's place, and is read only to show a break.
+        let body = futures::stream::iter([Err("the connection was reset".into())]);
+        let mut response = hyper::Response::new(StreamBody::new(body).boxed_unsync());
         *response.status_mut() = StatusCode::from_u16(status).unwrap();
         let pause = pause.map(|it| (hyper::header::RETRY_AFTER, it.into()));
         response.headers_mut().extend(pause);
@@ -252,7 +252,8 @@ impl Scene {
                 Some(Fault::BreaksAfter(millis))
                     if began.elapsed().as_millis() >= millis.into() =>
                 {
-                    let failure = transient("the connection was reset");
+                    let error = response.into_body().collect().await.unwrap_err();
+                    let failure = transient(error.to_string());
                     return sink.emit(SourceEvent::End(Err(failure))).await;
                 }
                 Some(
@@ -647,18 +648,32 @@ async fn one_bad_response_holds_up_little() {
 
 #[tokio::test(start_paused = true)]
 async fn parts_in_memory_outlast_a_restart() {
-    let fault = |it: &Asked| match it.seconds {
-        ..4 => Some(Fault::BreaksAfter(4000 - it.millis)),
-        4..14 => Some(Fault::Fails(transient("bad gateway"))),
-        14.. => None,
+    const MAINTENANCE: SourceFailure = SourceFailure::Busy {
+        status: 503,
+        retry_after_ms: 1000,
     };
+    fn restart(asked: &Asked, failure: SourceFailure) -> Option<Fault> {
+        match asked.seconds {
+            ..4 => Some(Fault::BreaksAfter(4000 - asked.millis)),
+            4..14 => Some(Fault::Fails(failure)),
+            14.. => None,
+        }
+    }
+    let faults: [fn(&Asked) -> Option<Fault>; 2] = [
+        |it| restart(it, transient("bad gateway")),
+        |it| restart(it, MAINTENANCE),
+    ];
     for url in [WEB, DIRECT_LAYER, STORE] {
-        let scene = Scene {
-            url,
-            fault,
-            ..PACED
-        };
-        assert!(scene.play().await.1.sent.load(Relaxed) <= scene.bytes + scene.bytes / 100);
+        for fault in faults {
+            let scene = Scene {
+                url,
+                waste: 10,
+                fault,
+                ..PACED
+            };
+            let (rate, counts) = scene.play().await;
+            assert!(rate >= 7 * scene.rate && counts.requests.load(Relaxed) <= 400);
+        }
     }
 }
 
