@@ -192,6 +192,8 @@ impl JobSourceReads {
     /// Lets go of the files, because no host waits for them any more.
     async fn release(self, jobs: &Jobs) {
         drop(self.hold);
+        // If this host is one of the job's, its plan holds the files too.
+        jobs.wait_for_plan().await;
         return_to_packs(&jobs.cx.node, self.known.into_inner().packed).await;
     }
 

@@ -10,7 +10,7 @@ use dfnode_http::{AUTHORIZATION_TTL, ExpiringMap};
 use dfnode_node::Warning;
 use dfnode_node::store::UnsavedHold;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
 use super::creation::hubs;
@@ -39,6 +39,8 @@ pub(crate) struct Jobs {
     pub(super) needs_plan: Notify,
     /// The files of the pins that this host has just read. The next plan takes them over.
     pub(super) held_until_plan: Mutex<Vec<UnsavedHold>>,
+    /// Those who wait for the next plan, which drops these when it has been carried out.
+    pub(super) awaiting_plan: Mutex<Vec<oneshot::Sender<()>>>,
     /// The jobs that a member has and this host's record does not accept, with the time of the last question.
     pub(super) unaccepted: Mutex<BTreeMap<u32, Instant>>,
     /// Taken while such a member's record is pulled.
@@ -72,6 +74,7 @@ impl Jobs {
             local: Mutex::default(),
             needs_plan: Notify::new(),
             held_until_plan: Mutex::default(),
+            awaiting_plan: Mutex::default(),
             unaccepted: Mutex::default(),
             learning: Semaphore::new(1),
             hold_warnings: Mutex::default(),
@@ -128,6 +131,14 @@ impl Jobs {
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<AllJobs>> {
         self.all.subscribe()
+    }
+
+    /// Waits until this host's work and holds follow from the jobs as they are now.
+    pub(super) async fn wait_for_plan(&self) {
+        let (waiter, planned) = oneshot::channel();
+        self.awaiting_plan.lock().push(waiter);
+        self.needs_plan.notify_one();
+        let _ = planned.await;
     }
 
     pub(crate) fn all(&self) -> Arc<AllJobs> {

@@ -130,6 +130,7 @@ impl Reconciler {
 
     async fn update(&mut self) {
         let jobs = Arc::clone(&self.jobs);
+        let _waiters = std::mem::take(&mut *jobs.awaiting_plan.lock());
         let Some(store) = jobs.cx.node.hooks().store() else {
             return;
         };
