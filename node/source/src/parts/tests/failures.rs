@@ -7,6 +7,20 @@ const LONG_PAUSE: SourceFailure = SourceFailure::Busy {
     status: 429,
     retry_after_ms: 30_000,
 };
+const MAINTENANCE: SourceFailure = SourceFailure::Busy {
+    status: 503,
+    retry_after_ms: 1000,
+};
+/// The second in which [`outage`] breaks all responses.
+const DOWN_AT: u64 = 4;
+
+/// Answers with `failure` for so many `seconds`.
+fn outage(asked: &Asked, seconds: u64, failure: SourceFailure) -> Option<Fault> {
+    match asked.seconds.checked_sub(DOWN_AT) {
+        None => Some(Fault::BreaksAfter(DOWN_AT * 1000 - asked.millis)),
+        Some(down) => (down < seconds).then_some(Fault::Fails(failure)),
+    }
+}
 
 #[tokio::test(start_paused = true)]
 async fn an_open_response_outlasts_any_refusal() {
@@ -121,20 +135,9 @@ async fn one_bad_response_holds_up_little() {
 
 #[tokio::test(start_paused = true)]
 async fn parts_in_memory_outlast_a_restart() {
-    const MAINTENANCE: SourceFailure = SourceFailure::Busy {
-        status: 503,
-        retry_after_ms: 1000,
-    };
-    fn restart(asked: &Asked, failure: SourceFailure) -> Option<Fault> {
-        match asked.seconds {
-            ..4 => Some(Fault::BreaksAfter(4000 - asked.millis)),
-            4..14 => Some(Fault::Fails(failure)),
-            14.. => None,
-        }
-    }
     let faults: [fn(&Asked) -> Option<Fault>; 2] = [
-        |it| restart(it, transient("bad gateway")),
-        |it| restart(it, MAINTENANCE),
+        |it| outage(it, 10, transient("bad gateway")),
+        |it| outage(it, 10, MAINTENANCE),
     ];
     for url in [WEB, DIRECT_LAYER, STORE] {
         for fault in faults {
@@ -146,6 +149,31 @@ async fn parts_in_memory_outlast_a_restart() {
             };
             let (rate, counts) = scene.play().await;
             assert!(rate >= 7 * scene.rate && counts.requests.load(Relaxed) <= 400);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_stays_down_ends_the_read() {
+    let faults: [fn(&Asked) -> Option<Fault>; 2] = [
+        |it| outage(it, u64::MAX, transient("bad gateway")),
+        |it| outage(it, u64::MAX, MAINTENANCE),
+    ];
+    for url in [WEB, DIRECT_LAYER, STORE] {
+        for fault in faults {
+            let scene = Scene {
+                url,
+                fault,
+                ..PACED
+            };
+            let (servers, counts) = (ServerControllers::default(), Arc::default());
+            let began = Instant::now();
+            let read = scene.try_read_file(&servers, &counts);
+            let result = timeout(Duration::from_mins(10), read).await.unwrap();
+            assert!(matches!(result, Err(ReadError::Failed(_))), "{url}");
+            assert_eq!(began.elapsed().as_secs(), DOWN_AT + 15, "{url}");
+            // Only the first part asks meanwhile, about once in two seconds.
+            assert!(counts.redirects.load(Relaxed) <= 12, "{url}");
         }
     }
 }

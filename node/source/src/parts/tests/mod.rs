@@ -272,7 +272,12 @@ impl Scene {
         Ok(())
     }
 
-    async fn read_file(self, servers: &ServerControllers, counts: &Arc<Counts>) {
+    /// Reads one file until it is complete or the read fails.
+    async fn try_read_file(
+        self,
+        servers: &ServerControllers,
+        counts: &Arc<Counts>,
+    ) -> Result<u64, ReadError> {
         let request = ReadRequest::from(SourceRequest {
             url: self.url.parse().unwrap(),
             headers: Vec::new(),
@@ -344,12 +349,17 @@ impl Scene {
                     sleep(time_for(bytes.len() as u64, rate)).await;
                 }
             }
-            assert_eq!(at, self.bytes, "{counts:?}");
+            at
         };
-        tokio::join!(
-            async { drop(plan.run(&sink(sender, None)).await) },
-            receiving
-        );
+        let (result, received) =
+            tokio::join!(async { plan.run(&sink(sender, None)).await }, receiving);
+        result.map(|_| received)
+    }
+
+    async fn read_file(self, servers: &ServerControllers, counts: &Arc<Counts>) {
+        let began = Instant::now();
+        let received = self.try_read_file(servers, counts).await.ok();
+        assert_eq!(received, Some(self.bytes), "{counts:?}");
         let millis = began.elapsed().as_millis().try_into().unwrap();
         let _ = counts
             .first_millis
