@@ -27,7 +27,7 @@ const ERRORS_WITHIN: Duration = Duration::from_secs(2);
 
 /// A read that fails loses the parts that wait in memory. If it holds many bytes, it waits this long for a server to restart.
 const MAX_RESTART_TIME: Duration = Duration::from_secs(15);
-/// Meanwhile it pauses between its requests for as long as it has waited before, within these bounds.
+/// Meanwhile a pause between its requests lasts until it makes up half of the whole wait, within these bounds.
 const MIN_RESTART_PAUSE: Duration = Duration::from_millis(250);
 const MAX_RESTART_PAUSE: Duration = Duration::from_secs(2);
 
@@ -80,6 +80,7 @@ impl ParallelRead<'_> {
 
     pub(super) fn handle_answer(&mut self, index: usize) {
         if std::mem::take(&mut self.target.is_down) {
+            // A later part is repeated only once, and a request during the outage must not count as that.
             for part in self.parts.iter_mut().filter(|it| it.is_broken()) {
                 part.is_repeated = false;
             }
