@@ -78,6 +78,7 @@ pub(super) struct Part {
     pub(super) judged: (Instant, u64),
     pub(super) hedge: Option<HedgedRequest>,
     pub(super) was_hedged: bool,
+    /// Whether it was requested again. If that fails too, it waits until the server has answered a needed request.
     pub(super) is_repeated: bool,
     pub(super) waiting: VecDeque<BufferedEvent>,
 }

@@ -25,7 +25,8 @@ const MIN_TARGET_LIFE: Duration = Duration::from_secs(1);
 /// Two passing errors within this time count as a refusal.
 const ERRORS_WITHIN: Duration = Duration::from_secs(2);
 
-/// A read that fails loses the parts that wait in memory. If it holds many bytes, it waits this long for a server to restart.
+/// A read that fails loses the parts that wait in memory. If it holds many bytes, it waits for a server to restart, until a
+/// request fails after this time.
 const MAX_RESTART_TIME: Duration = Duration::from_secs(15);
 /// Meanwhile a pause between its requests lasts until it makes up half of the whole wait, within these bounds.
 const MIN_RESTART_PAUSE: Duration = Duration::from_millis(250);
@@ -79,13 +80,14 @@ impl ParallelRead<'_> {
     }
 
     pub(super) fn handle_answer(&mut self, index: usize) {
-        if std::mem::take(&mut self.target.is_down) {
-            // A later part is repeated only once, and a request during the outage must not count as that.
+        let role = self.parts[index].request.role;
+        self.target.is_down = false;
+        if role == RequestKind::Needed {
             for part in self.parts.iter_mut().filter(|it| it.is_broken()) {
                 part.is_repeated = false;
             }
         }
-        if self.parts[index].request.role == RequestKind::Extra {
+        if role == RequestKind::Extra {
             self.target.has_served_extra = true;
         } else {
             self.target.found.get_or_insert_with(Instant::now);
@@ -225,7 +227,7 @@ impl ParallelRead<'_> {
             Some(_) | None => return false,
         };
         let (waited, paused) = (self.delivered_at.elapsed(), request.heard.elapsed());
-        if waited >= MAX_RESTART_TIME
+        if waited.saturating_sub(paused) >= MAX_RESTART_TIME
             || named_pause > Pause::SHORT
             || self.bytes_up_to(|it| it.received) < USUAL_PART_BYTES
         {

@@ -7,12 +7,16 @@ const LONG_PAUSE: SourceFailure = SourceFailure::Busy {
     status: 429,
     retry_after_ms: 30_000,
 };
-const MAINTENANCE: SourceFailure = SourceFailure::Busy {
-    status: 503,
-    retry_after_ms: 1000,
-};
 /// The second in which [`outage`] breaks all responses.
 const DOWN_AT: u64 = 4;
+
+/// A maintenance page that names a pause of so many `seconds`, or none.
+const fn maintenance(seconds: u64) -> SourceFailure {
+    SourceFailure::Busy {
+        status: 503,
+        retry_after_ms: seconds * 1000,
+    }
+}
 
 /// Answers with `failure` for so many `seconds`.
 fn outage(asked: &Asked, seconds: u64, failure: SourceFailure) -> Option<Fault> {
@@ -135,9 +139,12 @@ async fn one_bad_response_holds_up_little() {
 
 #[tokio::test(start_paused = true)]
 async fn parts_in_memory_outlast_a_restart() {
-    let faults: [fn(&Asked) -> Option<Fault>; 2] = [
+    let faults: [fn(&Asked) -> Option<Fault>; 5] = [
         |it| outage(it, 10, transient("bad gateway")),
-        |it| outage(it, 10, MAINTENANCE),
+        |it| outage(it, 3, maintenance(0)),
+        |it| outage(it, 10, maintenance(0)),
+        |it| outage(it, 10, maintenance(1)),
+        |it| outage(it, 12, maintenance(5)),
     ];
     for url in [WEB, DIRECT_LAYER, STORE] {
         for fault in faults {
@@ -157,7 +164,7 @@ async fn parts_in_memory_outlast_a_restart() {
 async fn a_server_that_stays_down_ends_the_read() {
     let faults: [fn(&Asked) -> Option<Fault>; 2] = [
         |it| outage(it, u64::MAX, transient("bad gateway")),
-        |it| outage(it, u64::MAX, MAINTENANCE),
+        |it| outage(it, u64::MAX, maintenance(1)),
     ];
     for url in [WEB, DIRECT_LAYER, STORE] {
         for fault in faults {
@@ -171,7 +178,8 @@ async fn a_server_that_stays_down_ends_the_read() {
             let read = scene.try_read_file(&servers, &counts);
             let result = timeout(Duration::from_mins(10), read).await.unwrap();
             assert!(matches!(result, Err(ReadError::Failed(_))), "{url}");
-            assert_eq!(began.elapsed().as_secs(), DOWN_AT + 15, "{url}");
+            let waited = began.elapsed().as_secs() - DOWN_AT;
+            assert!((15..=17).contains(&waited), "{url}: {waited} s");
             // Only the first part asks meanwhile, about once in two seconds.
             assert!(counts.redirects.load(Relaxed) <= 12, "{url}");
         }

@@ -158,7 +158,7 @@ impl Scene {
             Some(Fault::Fails(SourceFailure::Busy {
                 status,
                 retry_after_ms,
-            })) => (*status, Some(retry_after_ms / 1000)),
+            })) => (*status, Some(retry_after_ms / 1000).filter(|it| *it > 0)),
             Some(Fault::Fails(SourceFailure::Transient { .. })) => (502, None),
             Some(Fault::Fails(_)) => (403, None),
             _ => (206, None),
